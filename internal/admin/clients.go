@@ -34,6 +34,8 @@ type ConnectedClient struct {
 
 // ListClients returns the clients of all brokers. It needs DESCRIBE on the cluster.
 func (cl *Client) ListClients(ctx context.Context) (ConnectedClients, error) {
+	// WithAllClients raises the limit from the busiest clients to thousands. A broker counts those
+	// beyond it in OmittedClients.
 	reports, warnings, err := cl.readAllTraffic(ctx, wire.TrafficRequest{WithClients: true, WithAllClients: true})
 	if err != nil {
 		return ConnectedClients{}, err

@@ -121,7 +121,7 @@ func (cl *Client) coordinatorsOf(ctx context.Context, topic string) (brokers []i
 		isAbsent = t.ErrorCode == kerr.UnknownTopicOrPartition.Code
 		partitions += len(t.Partitions)
 		for _, p := range t.Partitions {
-			if p.Leader >= 0 {
+			if p.Leader >= 0 { // no broker can list the groups or transactions of a leaderless partition
 				leaders[p.Leader] = true
 			}
 		}

@@ -152,8 +152,9 @@ func newLetterScan(d DeadLetterRanges, budget time.Duration, recordsMin int64) *
 
 // run reads until the end of the ranges, the deadline or lettersMax.
 //
-// The broker can write a dead letter twice. The scan keeps the last one, so that the other is also
-// known to be a duplicate when an interrupted redrive continues between the two.
+// The broker can write a dead letter twice. The scan keeps the last one. If it kept the first, a
+// redrive that is interrupted between the two would continue at the second, and redrive the
+// original again.
 func (s *letterScan) run(ctx context.Context, cl *Client) error {
 	for _, partition := range slices.Sorted(maps.Keys(s.Offsets)) {
 		rest := s.Offsets[partition]

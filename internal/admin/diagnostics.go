@@ -59,7 +59,8 @@ func (cl *Client) FindNodes(ctx context.Context) ([]Node, error) {
 	if seed.Err != nil && len(addresses) == 0 {
 		return nil, seed.Err
 	}
-	// A node that has opened the metadata log also reports the nodes that it knows.
+	// A node that has opened the metadata log also reports the nodes that it knows. Otherwise only
+	// the brokers in addresses are found.
 	if q := seed.Report.Quorum; q != nil {
 		ids = slices.Concat([]int32{seed.ID}, seed.Report.Brokers, q.Voters)
 	}

@@ -101,7 +101,9 @@ func (cl *Client) describePartitions(ctx context.Context, topics []string) ([]de
 			return nil, Translate(err)
 		}
 		for _, t := range resp.Topics {
-			if t.ErrorCode == 0 && t.Topic != nil { // it may have been deleted meanwhile
+			// Metadata has just listed the topic. After an error, it has been deleted or hidden
+			// since.
+			if t.ErrorCode == 0 && t.Topic != nil {
 				all = append(all, t)
 			}
 		}
@@ -153,8 +155,9 @@ func joinIDs(ids []int32) string {
 type ElectOptions struct {
 	Topics     []string // all topics if empty
 	Partitions []int32  // of each topic; all if empty
-	// Approved, if not nil, holds the only elections that may run. One whose candidates have changed
-	// since could lose more than was approved, and does not run either.
+	// Approved, if not nil, holds the only elections that may run: those of a dry run that had no
+	// Error. One whose candidates have changed since could lose more than was approved, and does
+	// not run either.
 	Approved []Election
 	// Without are brokers that the cluster should stop waiting for. If it is empty, Elect moves
 	// leaderships to the preferred replicas instead, which loses nothing.
@@ -257,6 +260,9 @@ func planElectionsWithout(pending []PendingElection, without []int32) []Election
 	isGivenUp := func(id int32) bool { return slices.Contains(without, id) }
 	elections := []Election{}
 	for _, p := range pending {
+		// A broker that has failed counts as running until it is fenced, so those that are given up
+		// are left out. ElectLeaders cannot exclude a replica: if one of them does run, the
+		// controller may still elect it.
 		candidates := slices.DeleteFunc(slices.Clone(p.Running), isGivenUp)
 		e := Election{Topic: p.Topic, Partition: p.Partition, Candidates: candidates}
 		stillAwaited := slices.DeleteFunc(slices.Clone(p.Awaited), isGivenUp)

@@ -81,7 +81,8 @@ func collectReports[T any](ctx context.Context, cl *Client, brokers []int32, tag
 	return reports
 }
 
-// requestReports is like collectReports, and also returns an error for each broker that has not responded.
+// requestReports is like collectReports, and also returns an error for each broker that has not
+// responded. A refusal is a response, and gives an empty list: the reports are optional.
 func requestReports[T any](ctx context.Context, cl *Client, brokers []int32, tag uint32) ([][]T, []error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()

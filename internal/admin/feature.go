@@ -34,6 +34,8 @@ func (cl *Client) UpdateFeature(ctx context.Context, u FeatureUpdate) error {
 	req := kmsg.NewPtrUpdateFeaturesRequest()
 	req.FeatureUpdates = append(req.FeatureUpdates, update)
 	req.TimeoutMillis = cl.timeoutMillis
+	// ValidateOnly and UpgradeType need version 1 (Kafka 3.3). Earlier brokers have no feature to
+	// update.
 	req.ValidateOnly = u.DryRun
 	resp, err := req.RequestWith(ctx, cl.kafka)
 	if err != nil {

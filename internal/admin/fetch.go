@@ -14,7 +14,8 @@ import (
 )
 
 // NextRecordOffset returns the first offset >= at that has a record visible at the isolation level.
-// If one Fetch response contains no such record, it returns the offset after the fetched data.
+// If one Fetch response contains no such record, it returns the offset after the fetched data. That
+// is at if the leader is unavailable or throttles the request, so the caller must ask again.
 func (cl *Client) NextRecordOffset(
 	ctx context.Context, topic string, partition int32, at int64, isolation int8,
 ) (int64, error) {
@@ -26,7 +27,8 @@ func (cl *Client) NextRecordOffset(
 }
 
 // VisibleOffsets returns the offsets in [at, end) that have a record visible at the isolation
-// level.
+// level. If the leader is unavailable or throttles a request, the later ones are missing without an
+// error.
 func (cl *Client) VisibleOffsets(
 	ctx context.Context, topic string, partition int32, at, end int64, isolation int8,
 ) ([]int64, error) {
@@ -85,7 +87,8 @@ func (cl *Client) fetchRecords(
 	return fetched.Records, next, nil
 }
 
-// fetchQuery is a Fetch request for one partition. The first batch may exceed bytesMax (KIP-74).
+// fetchQuery is a Fetch request for one partition, which the topic must have. The first batch may
+// exceed bytesMax (KIP-74).
 type fetchQuery struct {
 	topic     string
 	partition int32
@@ -152,7 +155,7 @@ func (cl *Client) fetchPartition(ctx context.Context, q fetchQuery) (*kmsg.Fetch
 
 // CheckEnds returns an error for each partition whose reported end offset is really the start of a
 // corrupt range. ListOffsets cannot distinguish the two, but a Fetch at that offset fails with a
-// storage error.
+// storage error. A partition whose Fetch has no leader or is throttled passes unchecked.
 func (cl *Client) CheckEnds(ctx context.Context, partitions map[string][]int32) error {
 	// The high watermark is needed, because a transaction's marker may come after the corruption.
 	ends, err := cl.ListOffsets(ctx, partitions, TimestampLatest, ReadUncommitted)

@@ -249,6 +249,7 @@ func (cl *Client) measureLag(ctx context.Context, g *GroupDescription, assigned 
 				End:       ends.Lookup(topic, p),
 				Member:    assigned[topic][p],
 			}
+			// After an error, Offset and Lag stay nil, which the output shows as an unknown lag.
 			if r, ok := responses.Lookup(topic, p); ok && r.Err == nil && r.At >= 0 {
 				progress.Offset = &r.At
 			}

@@ -150,7 +150,9 @@ func (s *survey) readReplicas(ctx context.Context) (r replicaDetails) {
 	r.faults = s.client.faultsOn(ctx, s.responding())
 	r.storageProblems, r.spaceWarnings = s.client.storageProblems(ctx, s.responding())
 	// s.down says for each broker that is down what is wrong with it. To save requests, the further
-	// details are read only for the partitions with a problem.
+	// details are read only for the partitions with a problem. A partition whose only problem is a
+	// running broker that cannot serve is not among them, and so is never reported as
+	// under-min-isr.
 	degradedPartitions := degraded(s.meta.Topics, s.down, r.faults)
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()

@@ -16,13 +16,13 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// ErrCannotCompare means that there is no way to tell whether a user has a password.
+// ErrCannotCompare means that there is no way to tell whether a given password is a user's.
 var ErrCannotCompare = errors.New("the cluster does not compare passwords")
 
-// HasPassword reports whether a user's credential for a SCRAM mechanism has the password. It needs no
-// listener with SASL. The error is ErrCannotCompare for Apache Kafka, and without ALTER permission on the
-// cluster.
-func (cl *Client) HasPassword(ctx context.Context, user, mechanism, password string) (bool, error) {
+// MatchesPassword reports whether a user's credential for a SCRAM mechanism was derived from
+// password. It needs no listener with SASL. The error is ErrCannotCompare for Apache Kafka, and
+// without ALTER permission on the cluster.
+func (cl *Client) MatchesPassword(ctx context.Context, user, mechanism, password string) (bool, error) {
 	question := wire.PasswordQuestion{User: user, Mechanism: int8(scramMechanisms[mechanism])}
 	// The first answer has the salt and the iterations. The second says whether the derived key
 	// matches.
@@ -84,7 +84,7 @@ func (cl *Client) askAboutPassword(ctx context.Context, q wire.PasswordQuestion)
 // AcceptsPassword reports whether a user can log in at address, with the connector's TLS settings. The
 // error wraps ErrCannotCompare if the login fails for another reason than the password.
 func (c Connector) AcceptsPassword(ctx context.Context, address, user, mechanism, password string) (bool, error) {
-	if c.SASL == nil {
+	if c.SASL == nil { // the caller does not log in, so the listener has no SASL
 		return false, ErrCannotCompare
 	}
 	var err error

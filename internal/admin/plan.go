@@ -108,8 +108,8 @@ func (cl *Client) PlanDrain(ctx context.Context, brokers []int32) (*Plan, error)
 
 // PlanReplicationFactor plans moves that give every partition of the topics factor replicas. A
 // partition that changes gives up its replicas on fenced and cordoned brokers. It fails if it would
-// lower a partition's factor below the topic's min.insync.replicas, or if factor is more than there
-// are other brokers.
+// lower a partition's factor below the topic's min.insync.replicas, or if fewer than factor brokers
+// are neither fenced nor cordoned.
 func (cl *Client) PlanReplicationFactor(ctx context.Context, topics []string, factor int) (*Plan, error) {
 	if _, err := cl.TopicDetails(ctx, topics...); err != nil {
 		return nil, err
@@ -202,7 +202,9 @@ func (cl *Client) readAssignment(ctx context.Context, draining []int32) (*assign
 	}
 	current := &assignment{topics: meta.Topics, running: running, down: nodes.down}
 	sizes, err := cl.replicaSizes(ctx, nil /* all partitions */)
-	if err != nil && len(current.down) == 0 { // a broker that is down cannot report its sizes
+	// A broker that is down cannot report its sizes. The error has only the first failure, so those
+	// of other brokers are then ignored too, and they count as empty and not cordoned.
+	if err != nil && len(current.down) == 0 {
 		return nil, err
 	}
 	for _, b := range meta.Brokers {

@@ -128,6 +128,7 @@ func (cl *Client) ResolvePosition(
 				offset = max(end-pos.N, start)
 			case PositionTime:
 				offset = end
+				// t is nil if no record is that recent, and otherwise an offset that the log has.
 				if t := timed.Lookup(topic, p); t != nil {
 					offset = min(*t, end)
 				}

@@ -183,8 +183,9 @@ func (cl *Client) topicsOfGroup(ctx context.Context, g GroupSummary) ([]string, 
 	return slices.Sorted(maps.Keys(union(committed, assigned))), err
 }
 
-// deleteLeftovers deletes what an interrupted creation or deletion has left without a
-// group. It returns notFound if there is nothing.
+// deleteLeftovers deletes what an interrupted creation or deletion has left without a group. It
+// returns notFound if there is nothing. It keeps the topics even with the option Topics, because
+// without the group it cannot tell whether they have unfinished records.
 func (cl *Client) deleteLeftovers(ctx context.Context, name string, notFound error) error {
 	configs, err := cl.groupConfigs(ctx, name)
 	// CreateQueue writes this config before it creates the topics and the group, and DeleteQueue

@@ -15,7 +15,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// QueueDescription holds the number of records of a queue in each state.
+// QueueDescription holds the number of records of a queue in each state. A queue is a share group.
+// A record is dead once it was rejected or has used up its delivery attempts.
 type QueueDescription struct {
 	Queue
 	QueueBacklog                  // over the partitions without an error
@@ -28,7 +29,10 @@ type QueueDescription struct {
 
 // QueueBacklog describes the records that a queue has not finished.
 type QueueBacklog struct {
-	wire.QueueCounts // the number of records in each state
+	// The counts of records by state. Delayed ones wait for a backoff, the group's delay, an
+	// earlier record of their key or an open transaction. ExpiredUnread ones were deleted while
+	// unfinished.
+	wire.QueueCounts
 	// OldestSeconds is the age, by its timestamp, of the first unfinished record. It is nil if there is none.
 	OldestSeconds *float64 `json:"oldestSeconds"`
 }
@@ -58,8 +62,8 @@ type QueuePartition struct {
 	Partition int32  `json:"partition"`
 	Leader    int32  `json:"leader"`
 	// Start is the share-partition start offset. All records below it have been finished, although
-	// a dead one may have been offered again since. It is nil if the group has not started to
-	// consume the partition.
+	// `moldau queue redrive` may have made a dead one deliverable again since. It is nil if the
+	// group has not started to consume the partition.
 	Start         *int64 `json:"startOffset"`
 	End           *int64 `json:"endOffset"`
 	*QueueBacklog        // nil if there is an error

@@ -146,7 +146,8 @@ func (r *redrive) republish(ctx context.Context, l deadLetter) error {
 		return err
 	}
 	copied.Topic = l.sourceTopic
-	// A topic that was created again may have fewer partitions.
+	// A topic that was created again may have fewer partitions. It has at least one, because
+	// TopicDetails fails for a topic that does not exist.
 	copied.Partition = l.sourcePartition % int32(len(details[l.sourceTopic].Partitions))
 	// The original may have fitted only because it was compressed.
 	err = r.produce(ctx, *copied, codec)

@@ -143,7 +143,7 @@ func (r *redrive) run(ctx context.Context) error {
 		if len(letters) > 0 { // Max is reached
 			return nil
 		}
-		if err := cmp.Or(r.passOthers(ctx, scan), readErr); err != nil {
+		if err := cmp.Or(r.skipTrailingRecords(ctx, scan), readErr); err != nil {
 			return err
 		}
 		if scan.unread() == 0 || r.result.Handled() == r.Max {
@@ -152,8 +152,9 @@ func (r *redrive) run(ctx context.Context) error {
 	}
 }
 
-// passOthers advances past the records that a scan has read after the last letter of each partition.
-func (r *redrive) passOthers(ctx context.Context, scan *letterScan) error {
+// skipTrailingRecords advances past the records that a scan has read after the last letter of each
+// partition. Those are duplicates, other queues' dead letters, or no dead letters at all.
+func (r *redrive) skipTrailingRecords(ctx context.Context, scan *letterScan) error {
 	for partition, reached := range scan.reached {
 		if reached.offset <= r.ranges.Offsets[partition].Start {
 			continue

@@ -108,6 +108,7 @@ func (cl *Client) CancelSelected(ctx context.Context, isSelected func(Reassignme
 	}
 	var errs []error
 	for _, r := range running {
+		// The controller responds for every partition of the request.
 		switch result := results[r.Topic][r.Partition]; {
 		case result.Err == nil:
 			cancelled = append(cancelled, r)
@@ -118,7 +119,8 @@ func (cl *Client) CancelSelected(ctx context.Context, isSelected func(Reassignme
 	if len(errs) > 0 || len(running) < len(all) {
 		return cancelled, errors.Join(errs...)
 	}
-	// This deletes the replication throttle configs of all topics and brokers.
+	// This deletes the replication throttle configs of all topics and brokers. No reassignment is
+	// left, so that also removes what an interrupted command has left behind.
 	return cancelled, cl.removeThrottles(ctx)
 }
 

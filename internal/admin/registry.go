@@ -70,5 +70,6 @@ func registryURL(host string, entries []ConfigEntry) string {
 // HTTPTransport returns a transport whose HTTPS connections have the connector's TLS settings, which
 // must not be nil.
 func (c Connector) HTTPTransport() *http.Transport {
+	// Redirect and Seeds are left out, because they apply only to the brokers' Kafka listeners.
 	return &http.Transport{DialTLSContext: Connector{TLS: c.TLS}.Dial}
 }

@@ -185,7 +185,9 @@ func (cl *Client) AttachTopic(ctx context.Context, a AttachRequest) error {
 	steps := a.steps()
 	for i, step := range steps {
 		if err := cl.sendAttach(ctx, a, step); err != nil {
-			// The controller stages the pages of all steps, and Restart discards them.
+			// The controller stages the pages of all steps, and Restart discards them. It does not
+			// check the topic for a message without pages, which so needs neither Replace nor
+			// Takeover.
 			if i > 0 { // free the staged pages; otherwise the next attempt does
 				err = errors.Join(err, cl.sendAttach(ctx, a, &schema.RemoteAttach{TopicID: a.TopicID, Restart: true}))
 			}
@@ -195,8 +197,9 @@ func (cl *Client) AttachTopic(ctx context.Context, a AttachRequest) error {
 	return nil
 }
 
-// ValidateAttach returns the error with which the cluster would reject the topic of a, apart from its
-// segments. It changes nothing.
+// ValidateAttach returns the error with which the cluster would reject the topic of a, apart from
+// its segments. It changes nothing: with DryRun, Restart only keeps the staged pages of another
+// attempt out of the check.
 func (cl *Client) ValidateAttach(ctx context.Context, a AttachRequest) error {
 	return cl.sendAttach(ctx, a, &schema.RemoteAttach{
 		TopicID:        a.TopicID,

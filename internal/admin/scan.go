@@ -44,7 +44,8 @@ type ScanResult[T any] struct {
 
 const (
 	scanConcurrency = 4
-	// windowMax limits the offsets that a backward scan reads before it checks its limit and budget.
+	// windowMax is the size in offsets from which the window of a backward scan grows only while it
+	// is empty. The scan checks its limit and budget after each window.
 	windowMax = 1 << 14
 	// firstFetchBytes is small, because a page needs only a few records from each partition. Further
 	// fetches grow to fetchBytesMax.
@@ -139,7 +140,7 @@ type partitionScan[T any] struct {
 	client    *Client
 	metadata  kadm.TopicDetails // nil once it may be stale
 	partition int32
-	deadline  time.Time // after it, no further fetch starts
+	deadline  time.Time // after it, no further forward fetch or backward window starts
 
 	rest       OffsetRange // not read yet
 	fetchBytes int32       // the size limit of a fetch, which doubles up to fetchBytesMax
@@ -237,7 +238,7 @@ func (p *partitionScan[T]) fetch(ctx context.Context, r *OffsetRange, visit func
 		next, err = p.client.visitRecords(ctx, q, func(record Record) bool {
 			return int64(record.Offset) < r.End && visit(record)
 		})
-		r.Start = min(next, r.End)
+		r.Start = min(next, r.End) // next is also valid after an error
 		if err != nil || next > q.offset {
 			return nil // ends the retries; err is returned below
 		}

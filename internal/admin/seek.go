@@ -32,7 +32,7 @@ func (cl *Client) SeekGroup(ctx context.Context, group string, o SeekOptions) ([
 	before, err := cl.FetchCommittedOffsets(ctx, group)
 	hasNoOffsets := errors.Is(err, errNoOffsets) || errors.Is(err, kerr.GroupIDNotFound)
 	needsOffsets := len(o.Offsets) == 0 && len(o.Topics) == 0
-	// The committed offsets are needed only to tell which topics to seek in.
+	// A group without offsets is an error only if they must tell which topics to seek in.
 	if err != nil && (needsOffsets || !hasNoOffsets) {
 		return nil, err
 	}
@@ -89,7 +89,9 @@ func (o Offsets) withMetadataOf(committed kadm.OffsetResponses) (kadm.Offsets, e
 
 // checkNoMembers returns the error that commitOffsets would meet in a group with active members.
 func (cl *Client) checkNoMembers(ctx context.Context, group string) error {
-	described, _, _ := cl.DescribeMembers(ctx, group) // a missing group is no error: a seek creates it
+	// Errors are ignored. A seek creates a missing group, and the coordinator checks the real
+	// commit.
+	described, _, _ := cl.DescribeMembers(ctx, group)
 	if len(described.Members) > 0 {
 		// That is the coordinator's response to a commit from outside a group that has members.
 		return GroupError(group, kerr.UnknownMemberID)

@@ -77,8 +77,9 @@ func (cl *Client) LoadApplication(ctx context.Context, name string, now time.Tim
 	return a, cl.loadTopology(ctx, a)
 }
 
-// listInternalTopics returns an application's internal topics. It excludes those of other
-// applications whose ID starts with name and a dash.
+// listInternalTopics returns an application's internal topics. Only their names tell. It excludes
+// those that also fit another existing group, of any type, whose ID starts with name and a dash. It
+// cannot exclude those of such an application whose group has expired.
 func (cl *Client) listInternalTopics(ctx context.Context, name string) (kadm.TopicDetails, error) {
 	all, err := cl.listAllTopics(ctx)
 	if err != nil {

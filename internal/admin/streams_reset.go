@@ -56,6 +56,8 @@ func (cl *Client) ResetApplication(ctx context.Context, a *Application, o ResetO
 	before := make(Offsets) // the committed offsets in the input topics
 	inputs := o.Inputs
 	for _, p := range a.Group.Partitions {
+		// A topic in Keep may be a real repartition topic, so its offsets change only if Inputs
+		// names it.
 		if p.Offset == nil || topicKind(name, p.Topic) != "input" {
 			continue
 		}

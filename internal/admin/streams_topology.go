@@ -102,7 +102,8 @@ func (a *Application) setTopology(t Topology) {
 
 // decodeAssignment reads the tasks from the assignment user data of a Kafka Streams member. The
 // data starts with two version numbers and a task count. One task ID per partition follows, ordered
-// by partition number and then topic. From version 10, each task ID ends with its topology name.
+// by partition number and then topic, as captured from release 4.3. From version 10, each task ID
+// ends with its topology name.
 func (a *Application) decodeAssignment(m *kmsg.ConsumerMemberAssignment) {
 	type partition struct {
 		topic  string

@@ -305,8 +305,8 @@ func SummarizeTopic(d kadm.TopicDetail, replicas ReplicaHealth) TopicSummary {
 		Replication: replicationOf(d),
 		Internal:    d.IsInternal,
 	}
-	// This fills in the ProblemCounts. Without adding, a replica that a reassignment is still
-	// copying counts as behind.
-	t.add(d, replicas.down, replicas.faults, nil /* adding */)
+	// The reassignments are not read, so a partition counts as under-replicated while one is still
+	// copying its new replicas.
+	t.ProblemCounts.add(d, replicas.down, replicas.faults, nil /* adding */)
 	return t
 }

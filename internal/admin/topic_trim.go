@@ -59,8 +59,9 @@ func (cl *Client) PlanTrim(
 	return plan, b.CheckInRange(starts, "select partitions with --partition, or use --before end")
 }
 
-// CheckTrimPolicy returns the error that DeleteRecords would meet because of the topic's cleanup.policy.
-// It returns nil if the caller may not read that config.
+// CheckTrimPolicy returns the error that DeleteRecords would meet because of the topic's
+// cleanup.policy. It returns nil if that config cannot be read, for whatever reason, because the
+// broker enforces the policy anyway.
 func (cl *Client) CheckTrimPolicy(ctx context.Context, topic string) error {
 	keys := []string{"cleanup.policy"}
 	entries, _ := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeTopic, topic, keys, true /* withDefaults */)

@@ -99,7 +99,9 @@ func (cl *Client) ReplaceCredentials(ctx context.Context, before User, after []C
 			return fmt.Errorf("delete the %s credential of user %s: %w", c.Mechanism, before.Name, err)
 		}
 	}
-	if len(before.Credentials) == 0 { // an existing user may be the caller, whose next login would fail
+	// The wait may open connections. If an existing user is the caller, those would log in with the
+	// old password and fail, so only the creation of a user waits.
+	if len(before.Credentials) == 0 {
 		cl.AwaitPropagation(ctx) // until every live broker knows the new user
 	}
 	return nil

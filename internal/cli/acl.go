@@ -183,7 +183,7 @@ and allow.everyone.if.no.acl.found into account.`,
 				return err
 			}
 			// The text may suggest commands, which need flags such as --bootstrap-server too.
-			return c.printWithConnectionFlags(explanations, func(w io.Writer) {
+			return c.printWithSuggestedCommands(explanations, func(w io.Writer) {
 				for _, e := range explanations {
 					writeExplanation(w, e)
 				}

@@ -16,12 +16,13 @@ import (
 // Messages suggest commands, such as "see: moldau cluster health". Without the connection flags that the
 // user has given, such a command would fail, or act on another cluster.
 
-// offlineAnnotation marks a command that does not connect to a broker, and its subcommands.
-const offlineAnnotation = "offline"
+// noBrokerConnectionAnnotation marks a command that does not connect to a broker, and its
+// subcommands.
+const noBrokerConnectionAnnotation = "offline"
 
-// withConnectionFlags adds the connection flags of this invocation to the commands that a message
+// addFlagsToSuggestions adds the connection flags of this invocation to the commands that a message
 // suggests.
-func (c *cli) withConnectionFlags(message string) string {
+func (c *cli) addFlagsToSuggestions(message string) string {
 	if c.root == nil { // no command line has been parsed
 		return message
 	}
@@ -40,12 +41,13 @@ func (c *cli) withConnectionFlags(message string) string {
 	})
 }
 
-// printWithConnectionFlags is like print for a text that may suggest commands.
-func (c *cli) printWithConnectionFlags(v any, text func(w io.Writer)) error {
+// printWithSuggestedCommands is like print for a text that may suggest commands. They get the
+// connection flags of this invocation.
+func (c *cli) printWithSuggestedCommands(v any, text func(w io.Writer)) error {
 	return c.print(v, func(w io.Writer) {
 		var message strings.Builder
 		text(&message)
-		_, _ = io.WriteString(w, c.withConnectionFlags(message.String())) // w is an in-memory buffer
+		_, _ = io.WriteString(w, c.addFlagsToSuggestions(message.String())) // w is an in-memory buffer
 	})
 }
 
@@ -56,7 +58,7 @@ func connects(root *cobra.Command, path []string) bool {
 		return false
 	}
 	for ; cmd != nil; cmd = cmd.Parent() {
-		if cmd.Annotations[offlineAnnotation] != "" {
+		if cmd.Annotations[noBrokerConnectionAnnotation] != "" {
 			return false
 		}
 	}

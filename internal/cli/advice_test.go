@@ -27,11 +27,11 @@ func TestWithConnectionFlags(t *testing.T) {
 			want:    "moldau dev, moldau config docs, moldau log verify, moldau context list, moldau is up",
 		},
 	} {
-		if got := withFlags(t, c.flags).withConnectionFlags(c.message); got != c.want {
+		if got := withFlags(t, c.flags).addFlagsToSuggestions(c.message); got != c.want {
 			t.Errorf("with %q: got %q, want %q", c.flags, got, c.want)
 		}
 	}
-	got := withFlags(t, "--registry http://alice:secret@host").withConnectionFlags("moldau schema list")
+	got := withFlags(t, "--registry http://alice:secret@host").addFlagsToSuggestions("moldau schema list")
 	if strings.Contains(got, "secret") || !strings.Contains(got, "@host") {
 		t.Errorf("with a password in the registry's URL: got %q", got)
 	}

@@ -188,7 +188,8 @@ func (c *cli) confirmPlan(ctx context.Context, planText string) error {
 
 // connectToApply returns the cluster for package apply. The caller must close its Kafka client.
 func (c *cli) connectToApply(ctx context.Context) (apply.Cluster, error) {
-	// The target has the addresses and credentials from the flags and the context.
+	// The target has the addresses and credentials from the flags and from the settings that
+	// `moldau context` has saved.
 	t, err := c.target()
 	if err != nil {
 		return apply.Cluster{}, err
@@ -234,7 +235,7 @@ func (c *cli) writeApplyPlan(w io.Writer, plan *apply.Plan, address string) {
 	}
 	for _, note := range plan.Notes {
 		// A note may suggest a command, which needs flags such as --bootstrap-server too.
-		fmt.Fprintln(w, "note:", c.withConnectionFlags(note))
+		fmt.Fprintln(w, "note:", c.addFlagsToSuggestions(note))
 	}
 	summary := "no changes"
 	if len(plan.Changes) > 0 {

@@ -46,7 +46,7 @@ type repositoryCommand func(cmd *cobra.Command, repo backup.Repository, args []s
 // withRepositoryOptions is withRepository for a command that has further flags for o.
 func withRepositoryOptions(cmd *cobra.Command, o *backup.RepositoryOptions, run repositoryCommand) *cobra.Command {
 	o.TempDir = os.TempDir()
-	registerConnectionFlags(cmd, &o.Options)
+	registerS3Flags(cmd, &o.Options)
 	cmd.Flags().StringVar(&o.Endpoint, "endpoint", "",
 		"URL of the S3 server for an s3:// repository (default: $AWS_ENDPOINT_URL or Amazon S3)")
 	cmd.Flags().StringVar(&o.Region, "region", "", "region of the bucket (default: $AWS_REGION)")
@@ -61,8 +61,8 @@ func withRepositoryOptions(cmd *cobra.Command, o *backup.RepositoryOptions, run 
 	return cmd
 }
 
-// registerConnectionFlags adds the flags that say how to talk to an S3 server.
-func registerConnectionFlags(cmd *cobra.Command, o *objectstore.Options) {
+// registerS3Flags adds the flags that say how to talk to an S3 server.
+func registerS3Flags(cmd *cobra.Command, o *objectstore.Options) {
 	cmd.Flags().StringVar(&o.AddressingStyle, "addressing-style", "",
 		"where S3 requests name the bucket: path, virtual (in the host name) or auto")
 	cmd.Flags().DurationVar(&o.Timeout, "s3-timeout", 0,
@@ -214,9 +214,8 @@ func (c *cli) createBackup(cmd *cobra.Command, o backup.Options) error {
 func writeStoppedMember(w io.Writer, m *backup.StoppedMember) {
 	fmt.Fprintf(w, "It has what node %d had when it stopped, and its last transactions may be incomplete. "+
 		"The metadata last changed %s.\n", m.NodeID, formatAge(time.UnixMilli(m.MetadataChangedMs)))
-	// writeGap lists names under a heading, if there are any.
-	writeGap(w, m.OutOfSync, outOfSyncHeading)
-	writeGap(w, m.Unknown, "Logs that the metadata does not know, which are not in the backup")
+	writeListIfAny(w, m.OutOfSync, outOfSyncHeading)
+	writeListIfAny(w, m.Unknown, "Logs that the metadata does not know, which are not in the backup")
 }
 
 // missingPartition is backup.Missing in JSON output. The manifest stores the reason under another

@@ -148,7 +148,7 @@ func (c *cli) ensureBenchTopic(
 type benchmark struct {
 	benchOptions                 // topic is always set
 	cluster      loadgen.Cluster // the load generator's way to the brokers
-	missing      int64           // records to produce first, if fill is set
+	missing      int64           // records that `bench consume`, which has no warm-up, produces first
 	meter        *loadgen.Meter  // counts records and bytes while the load runs
 }
 

@@ -31,7 +31,7 @@ fetched, without being decompressed.`,
 }
 
 func benchConsume(ctx context.Context, b benchmark) (benchReport, error) {
-	if b.missing > 0 { // the topic has fewer records than are to be read
+	if b.missing > 0 { // the topic is new; runBench refuses an existing one that is too short
 		fill := b
 		fill.records = b.missing
 		if _, err := benchProduce(ctx, fill); err != nil {

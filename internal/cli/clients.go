@@ -153,6 +153,8 @@ func writeClientInstance(w io.Writer, instance wire.ClientInstance) {
 		"host", instance.Host,
 		"pushed", instance.PushedAt.Format(time.RFC3339),
 	}
+	// The broker keeps only attributes with known names, and sanitizes the names of metrics and
+	// labels. So only the values need quoting.
 	for _, name := range slices.Sorted(maps.Keys(instance.Attributes)) {
 		fields = append(fields, name, printable(instance.Attributes[name]))
 	}
@@ -187,6 +189,7 @@ client_source_port.`,
   moldau client subscribe billing --match 'client_id=billing-.*' --metrics org.apache.kafka.producer. --interval 10s`,
 		Args: argsBetween(1, 1),
 		RunE: c.withClient(func(ctx context.Context, cl *client, args []string) error {
+			// As in Kafka, match is a comma-separated list, so a pattern cannot contain a comma.
 			subscription := admin.MetricsSubscription{
 				Name:       args[0],
 				Metrics:    strings.Join(metrics, ","),

@@ -48,7 +48,7 @@ feature that the build supports. A dash means that the node is down or has not r
 			if err != nil {
 				return err
 			}
-			return c.printWithConnectionFlags(info, func(w io.Writer) { writeClusterInfo(w, info, c.now()) })
+			return c.printWithSuggestedCommands(info, func(w io.Writer) { writeClusterInfo(w, info, c.now()) })
 		},
 	}
 }

@@ -130,9 +130,9 @@ func (c *cli) decommission(ctx context.Context, nodes []int32, o moveOptions) er
 
 // moveOptions are the flags of the commands that move replicas.
 type moveOptions struct {
-	dryRun     bool
-	throttle   float64 // MiB/s
-	listsMoves bool    // print every move, also without --dry-run
+	dryRun          bool
+	throttle        float64 // MiB/s
+	printsEveryMove bool    // print every move, also without --dry-run
 }
 
 func (o *moveOptions) addFlags(cmd *cobra.Command) {
@@ -161,7 +161,7 @@ func (c *cli) moveReplicas(
 	if err != nil {
 		return err
 	}
-	if err := c.print(plan, func(w io.Writer) { writeMovePlan(w, plan, o.dryRun || o.listsMoves) }); err != nil {
+	if err := c.print(plan, func(w io.Writer) { writeMovePlan(w, plan, o.dryRun || o.printsEveryMove) }); err != nil {
 		return err
 	}
 	return c.applyMoves(ctx, o, func(a admin.ApplyOptions) error { return cl.admin.Apply(ctx, plan, a) })

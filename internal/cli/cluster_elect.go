@@ -96,6 +96,7 @@ func (c *cli) elect(ctx context.Context, o electOptions) error {
 func (c *cli) confirmLoss(ctx context.Context, cl *client, o electOptions) ([]admin.Election, error) {
 	plan := o.ElectOptions
 	plan.DryRun = true
+	// A dry run that fails returns no elections, so the next check also returns its error.
 	elections, err := cl.admin.Elect(ctx, plan)
 	elections = slices.DeleteFunc(elections, func(e admin.Election) bool { return e.Error != "" })
 	if len(elections) == 0 {

@@ -48,7 +48,7 @@ Warnings, such as those about tiered storage or certificates, do not change the 
 			if err != nil {
 				return err
 			}
-			if err := c.printWithConnectionFlags(h, func(w io.Writer) { writeHealth(w, h) }); err != nil {
+			if err := c.printWithSuggestedCommands(h, func(w io.Writer) { writeHealth(w, h) }); err != nil {
 				return err
 			}
 			if h.Healthy {

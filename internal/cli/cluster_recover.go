@@ -109,6 +109,8 @@ type recoveryOutput struct {
 }
 
 const (
+	// A node leaves the ISR when it stops cleanly, and its partitions can take records without it.
+	// So the first heading is a warning, although the case is normal.
 	outOfSyncHeading = "Partitions that were out of sync here, as after a clean stop, and may lack acknowledged records"
 	unknownHeading   = "Logs that the metadata does not know, which the node sets aside unless their topic was deleted"
 )
@@ -128,10 +130,9 @@ func (o recoveryOutput) write(w io.Writer) {
 		"partitions", humanize.Count(int64(o.Partitions)),
 	)
 	fmt.Fprintln(w, "\nChanges and records that did not reach this node are missing, unless another disk has them.")
-	writeGap(w, o.Absent, "Partitions without a replica here")
-	// These lists name the partitions and logs that the headings describe.
-	writeGap(w, o.OutOfSync, outOfSyncHeading)
-	writeGap(w, o.Unknown, unknownHeading)
+	writeListIfAny(w, o.Absent, "Partitions without a replica here")
+	writeListIfAny(w, o.OutOfSync, outOfSyncHeading)
+	writeListIfAny(w, o.Unknown, unknownHeading)
 	if len(o.Peers) > 0 {
 		fmt.Fprintln(w, "\nOther nodes:")
 	}
@@ -151,10 +152,10 @@ func (o recoveryOutput) write(w io.Writer) {
 		"Do not recover another one.\n", o.NodeID)
 }
 
-// writeGap lists partitions under a heading, if there are any.
-func writeGap(w io.Writer, partitions []string, heading string) {
-	if len(partitions) > 0 {
-		fmt.Fprintf(w, "\n%s (%d):\n  %s\n", heading, len(partitions), formatTruncatedList(partitions))
+// writeListIfAny lists names under a heading, if there are any.
+func writeListIfAny(w io.Writer, names []string, heading string) {
+	if len(names) > 0 {
+		fmt.Fprintf(w, "\n%s (%d):\n  %s\n", heading, len(names), formatTruncatedList(names))
 	}
 }
 

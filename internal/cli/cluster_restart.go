@@ -35,7 +35,8 @@ even in a healthy cluster. Waiting does not help there; --accept-downtime allows
 				return err
 			}
 			// Reasons are interruptions that end once other nodes have recovered. Unavoidable ones
-			// would also occur in a healthy cluster.
+			// would also occur in a healthy cluster. So far Safe has ignored those, and from here
+			// on it is the verdict.
 			check.Safe = check.Safe && (acceptDowntime || len(check.Unavoidable) == 0)
 			if err := c.print(check, func(w io.Writer) { writeRestartCheck(w, check) }); err != nil {
 				return err
@@ -70,6 +71,7 @@ func (c *cli) awaitSafeRestart(ctx context.Context, node int32, wait time.Durati
 	status := c.newThrottledProgress()
 	defer status.clear()
 	for deadline := c.now().Add(wait); ; {
+		// Unless there is an error, Safe means that Reasons is empty.
 		result, err := check()
 		if result.Safe || !c.now().Before(deadline) {
 			return result, err

@@ -85,7 +85,8 @@ func writeSetAside(w io.Writer, list admin.SetAsideList) {
 const anyBroker = -1
 
 // findSetAside returns the copies of the named records on one broker, or on any. It fails if a name
-// has none.
+// has none. It omits the brokers that do not respond. `cluster health` reports their copies once
+// they are back.
 func findSetAside(ctx context.Context, cl *client, broker int32, names []string) ([]wire.SetAside, error) {
 	list, err := cl.admin.ListSetAside(ctx)
 	if err != nil {

@@ -83,6 +83,7 @@ func (c *cli) exportSetAside(ctx context.Context, cl *client, s wire.SetAside, u
 	if !uncommitted {
 		e.committed = make(map[moldau.Offset]bool)
 		e.open = make(map[ident.ProducerID][]moldau.Offset)
+		// The second pass meets the same damage, and reports it.
 		if _, err := read("finding the committed transactions", e.trackTransaction); err != nil {
 			return err
 		}
@@ -112,6 +113,7 @@ func (e *setAsideExport) trackTransaction(b record.Batch) error {
 		e.open[producer] = append(e.open[producer], b.BaseOffset())
 		return nil
 	}
+	// A marker that cannot be decoded does not prove a commit, so the transaction is left out.
 	if marker, err := b.Marker(); err == nil && marker.Commit {
 		for _, base := range e.open[producer] {
 			e.committed[base] = true

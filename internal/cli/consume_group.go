@@ -85,9 +85,8 @@ func (c *cli) consumeGroup(ctx context.Context, o consumeOptions) error {
 	if err != nil {
 		return ignoreIfInterrupted(ctx, err)
 	}
-	// A subscription to patterns ignores these topics.
 	if !member.drained() { // with nothing to read, do not join: it would cause two rebalances
-		member.client.AddConsumeTopics(topics...)
+		member.client.AddConsumeTopics(topics...) // does nothing if the client subscribes to patterns
 	}
 	err = member.run(ctx)
 	// If the group is a queue, which is a share group, the error is reworded to say so.

@@ -85,7 +85,7 @@ type recordPrinter struct {
 	// default form, which is decoded as far as possible.
 	isRequested, isImplied bool
 	warnings               io.Writer           // nil after the first warning
-	withConnectionFlags    func(string) string // for the commands that a warning suggests
+	addFlagsToSuggestions  func(string) string // for the commands that a warning suggests
 }
 
 // recordWriter returns the function that appends a record to dst, as JSON or according to --format. It
@@ -94,11 +94,11 @@ func (c *cli) recordWriter(
 	ctx context.Context, o outputOptions,
 ) (func(dst []byte, r *kgo.Record) ([]byte, error), error) {
 	p := &recordPrinter{
-		isJSON:              c.output == "json",
-		isRequested:         o.decode || o.keyFormat != "" || o.valueFormat != "",
-		isImplied:           c.output != "json" && !o.hasTemplate,
-		warnings:            c.stderr,
-		withConnectionFlags: c.withConnectionFlags,
+		isJSON:                c.output == "json",
+		isRequested:           o.decode || o.keyFormat != "" || o.valueFormat != "",
+		isImplied:             c.output != "json" && !o.hasTemplate,
+		warnings:              c.stderr,
+		addFlagsToSuggestions: c.addFlagsToSuggestions,
 	}
 	var err error
 	if p.template, err = parseFormat(o.template); err != nil {
@@ -186,7 +186,7 @@ func (p *recordPrinter) warn(r *kgo.Record, part string, err error) {
 	fmt.Fprintf(p.warnings, "moldau: the %s at offset %d of partition %d of %s is not decoded: %v "+
 		"(further ones are not reported)\n", part, r.Offset, r.Partition, r.Topic, err)
 	if hinted, ok := errors.AsType[*admin.Error](err); ok && hinted.Hint != "" {
-		fmt.Fprintf(p.warnings, "  hint: %s\n", p.withConnectionFlags(hinted.Hint))
+		fmt.Fprintf(p.warnings, "  hint: %s\n", p.addFlagsToSuggestions(hinted.Hint))
 	}
 	p.warnings = nil
 }

@@ -51,6 +51,8 @@ func (c *cli) readDiagnostic(
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), duration+c.timeout)
 	defer cancel()
+	// The source opens a connection of its own, and does not need the client that has found the
+	// node.
 	content, err = node.Source.Read(ctx, d, duration)
 	return node, content, admin.Translate(err)
 }

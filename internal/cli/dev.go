@@ -341,7 +341,9 @@ func listenOnUsualAPIPorts(ctx context.Context, o devOptions) map[string]net.Lis
 // devAPISettings enables the console, the schema registry and the HTTP access of one broker. Those without a
 // listener get free ports.
 func devAPISettings(listeners map[string]net.Listener) []string {
-	// HTTP clients authenticate as on this listener, so without a login, also if --set enables ACLs.
+	// The schema registry and the HTTP access accept the logins of this listener. It has no SASL,
+	// so HTTP clients are anonymous like Kafka clients. The setting is explicit so that this also
+	// holds if --set enables ACLs.
 	settings := []string{"moldau.http.login.listener.name=PLAINTEXT"}
 	for key := range usualAPIAddresses() {
 		address := "127.0.0.1:0"

@@ -51,7 +51,7 @@ func (c *cli) mirrorToDevCluster(ctx context.Context, o devOptions, b *broker.Br
 	kafka := connectAsNode(b.NodeAccess()).Kafka
 	defer kafka.Close()
 	client := admin.NewClient(kafka)
-	client.AwaitPropagation(ctx)
+	client.AwaitPropagation(ctx) // until every broker of the new cluster has caught up with the controller
 	reports, err := client.Mirror(ctx, mirrorctl.Command{
 		Action:        mirrorctl.Create,
 		Mirror:        devMirror,

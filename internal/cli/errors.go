@@ -35,7 +35,7 @@ func withLocation(location string, err error) error {
 func (c *cli) reportError(err error) {
 	var message strings.Builder
 	printError(&message, err)
-	fmt.Fprint(c.stderr, c.withConnectionFlags(message.String()))
+	fmt.Fprint(c.stderr, c.addFlagsToSuggestions(message.String()))
 }
 
 // printError writes err and its hint to w. Joined errors are printed one by one.

@@ -149,6 +149,7 @@ func (c *cli) runGroupDelete(ctx context.Context, o groupDeleteOptions) error {
 	switch {
 	case len(names) == 0 && !o.ifExists:
 		return o.groups.noMatch("group")
+	// With --topic, these are the groups whose offsets would be deleted.
 	case o.dryRun && !o.ifExists:
 		return errors.Join(c.printDryRun("deleted", names, listNames(names)), o.groups.checkNamesExist("group", names))
 	case o.dryRun:
@@ -180,7 +181,7 @@ func (c *cli) deletableGroups(ctx context.Context, cl *client, s *selection) ([]
 		case !s.matches(g.Name):
 		case s.isRegex && g.BelongsToQueue():
 			fmt.Fprintf(c.stderr, "left out %s, which belongs to a queue; see %s\n",
-				printable(g.Name), c.withConnectionFlags("moldau queue delete"))
+				printable(g.Name), c.addFlagsToSuggestions("moldau queue delete"))
 		default:
 			names = append(names, g.Name)
 		}

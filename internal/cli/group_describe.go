@@ -167,6 +167,7 @@ func writeGroup(w io.Writer, g admin.GroupDescription) {
 		fmt.Fprintln(w)
 		var rows [][]string
 		for _, m := range g.Members {
+			// Clients choose these IDs. writeTable quotes a cell that has control characters.
 			rows = append(rows, []string{m.ID, orDash(m.Instance), m.ClientID, m.Host, strconv.Itoa(m.Partitions)})
 		}
 		writeTable(w, []string{"MEMBER", "INSTANCE", "CLIENT", "HOST", "PARTITIONS"}, rows)

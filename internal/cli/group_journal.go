@@ -151,7 +151,8 @@ func (cl *client) httpListenerAddress(ctx context.Context, node int32, host stri
 	}
 }
 
-// maxJournalBytes limits how much of the HTTP response is read.
+// maxJournalBytes limits how much of the HTTP response is read. The coordinator limits its journal,
+// so a longer response is taken to come from another server.
 const maxJournalBytes = 32 << 20
 
 func (cl *client) fetchJournal(ctx context.Context, address, group string) (json.RawMessage, error) {
@@ -201,7 +202,8 @@ func rebalanceRow(r admin.Rebalance) []string {
 	}
 	stopped := 0   // partitions
 	longest := 0.0 // seconds
-	// Stops are the longest intervals in which partitions had no consumer.
+	// Each of Stops is an interval in which the partitions of one member had no consumer. The
+	// coordinator keeps only the ten longest, so the sum is too low if more members have stopped.
 	for _, s := range r.Stops {
 		stopped += s.Partitions
 		longest = max(longest, s.Seconds)

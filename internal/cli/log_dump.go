@@ -89,7 +89,7 @@ func writeItem(w io.Writer, it logtool.Item) error {
 		_, err = fmt.Fprintln(w, formatRecord(it))
 	case logtool.CorruptItem:
 		_, err = fmt.Fprintln(w, formatCorruption(it))
-	case logtool.RowItem: // an entry of an index, a snapshot, a checkpoint or the manifest
+	case logtool.RowItem: // an entry of an index, a snapshot, a checkpoint, or Moldau's list of partitions
 		var line strings.Builder
 		for i, f := range it.Fields {
 			if i > 0 {

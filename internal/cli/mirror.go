@@ -55,7 +55,7 @@ func (c *cli) printMirror(
 	if len(reports) == 0 {
 		return fmt.Errorf("the mirror %q has been deleted", command.Mirror)
 	}
-	return c.printWithConnectionFlags(reports[0], func(w io.Writer) { text(w, reports[0]) })
+	return c.printWithSuggestedCommands(reports[0], func(w io.Writer) { text(w, reports[0]) })
 }
 
 // withExclusions returns the patterns as a mirror stores them: in one list, with "!" before each
@@ -110,7 +110,7 @@ whole names.`,
 }
 
 func newMirrorPromote(c *cli) *cobra.Command {
-	var command mirrorctl.Command
+	command := mirrorctl.Command{Action: mirrorctl.Promote}
 	var wait time.Duration
 	cmd := &cobra.Command{
 		Use:   "promote NAME [TOPIC...]",
@@ -149,7 +149,7 @@ func (c *cli) promoteMirror(ctx context.Context, command mirrorctl.Command, wait
 	})
 	progress.clear()
 	if ctx.Err() != nil {
-		advice := c.withConnectionFlags("an attempt that has begun may still succeed; see: moldau mirror status")
+		advice := c.addFlagsToSuggestions("an attempt that has begun may still succeed; see: moldau mirror status")
 		fmt.Fprintln(c.stderr, advice, command.Mirror)
 	}
 	if err != nil {
@@ -159,7 +159,7 @@ func (c *cli) promoteMirror(ctx context.Context, command mirrorctl.Command, wait
 		return fmt.Errorf("the mirror %q has been deleted", command.Mirror)
 	}
 	r := reports[0]
-	err = c.printWithConnectionFlags(r, func(w io.Writer) {
+	err = c.printWithSuggestedCommands(r, func(w io.Writer) {
 		writePromoted(w, r)
 		writeMirrorFindings(w, r)
 	})
@@ -367,7 +367,7 @@ their IDs, use 'moldau schema import'.`,
 			if err != nil {
 				return err
 			}
-			return c.printWithConnectionFlags(result, func(w io.Writer) { writeAccessCopy(w, result, isDryRun) })
+			return c.printWithSuggestedCommands(result, func(w io.Writer) { writeAccessCopy(w, result, isDryRun) })
 		},
 	}
 	f := cmd.Flags()

@@ -52,7 +52,7 @@ func (c *cli) redirectToOnlyBroker(ctx context.Context, t target) func(address s
 		"  hint: start it with advertised.listeners=%s (the default LISTENER is PLAINTEXT), or run:\n", listener)
 	// This dynamic config tells a running broker the addresses at which its ports are exposed.
 	setting := config.MappedListenersKey + "=" + listener
-	fmt.Fprintf(c.stderr, "  %s broker %d %s\n", c.withConnectionFlags("moldau config set"), only.NodeID, setting)
+	fmt.Fprintf(c.stderr, "  %s broker %d %s\n", c.addFlagsToSuggestions("moldau config set"), only.NodeID, setting)
 	return func(address string) string {
 		if address == advertised {
 			return seed

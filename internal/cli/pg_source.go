@@ -166,7 +166,7 @@ from whichever database its DSN names.`,
 				return err
 			}
 			result := map[string]any{"source": name, "tables": append([]string{}, texts...)}
-			return c.printWithConnectionFlags(result, func(w io.Writer) {
+			return c.printWithSuggestedCommands(result, func(w io.Writer) {
 				fmt.Fprintf(w, "requested; start the source unless it runs, and watch: moldau pg status %s\n", name)
 			})
 		},

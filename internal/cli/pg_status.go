@@ -61,7 +61,7 @@ func unknownConnector(name string) error {
 }
 
 func (c *cli) printConnectors(connectors []admin.ConnectorStatus) error {
-	return c.printWithConnectionFlags(connectors, func(w io.Writer) {
+	return c.printWithSuggestedCommands(connectors, func(w io.Writer) {
 		if len(connectors) == 0 {
 			fmt.Fprintln(w, "no connectors")
 		}

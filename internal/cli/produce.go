@@ -136,7 +136,7 @@ func (o produceOptions) parser(cmd *cobra.Command, encoder *recordjson.Encoder) 
 	// encodingParser encodes the key and the value that text.parse has split off, as the flags say.
 	parse := encodingParser(cmd.Context(), encoder, text.parse)
 	if o.json {
-		parse = jsonParser(cmd.Context(), encoder)
+		parse = jsonParser(cmd.Context(), encoder) // ignores --tombstone, because a line can have a null value
 	}
 	hasPartition := cmd.Flags().Changed("partition")
 	return func(line []byte) (*kgo.Record, error) {

@@ -136,9 +136,10 @@ func (p *lineProducer) monitor(
 			return
 		case <-interrupted:
 			interrupted = nil // a nil channel is not selected again
-			defer time.AfterFunc(timeout, func() {
+			giveUp := time.AfterFunc(timeout, func() {
 				cancelSend(errors.New("interrupted before all records were acknowledged"))
-			}).Stop()
+			})
+			defer giveUp.Stop() // this case runs only once
 		case now := <-tick.C:
 			p.progress.show(p.summary().progressLine())
 			if p.stalledFor(now) > timeout {

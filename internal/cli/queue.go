@@ -111,7 +111,9 @@ func ifGiven[T any](cmd *cobra.Command, flag string, value T) *T {
 // queueDurationMax is the most whole hours that a config with 32 bits of milliseconds can hold.
 const queueDurationMax = 596 * time.Hour
 
-// checkQueueFlags rejects the values that no broker allows, or that a QueueSpec would take for a default.
+// checkQueueFlags rejects the values that no broker allows, or that a QueueSpec would take for a
+// default. The ranges of --attempts and --lock-duration depend on broker configs, so the brokers
+// check those.
 func checkQueueFlags(cmd *cobra.Command, spec admin.QueueSpec) error {
 	for name, value := range map[string]int64{
 		"partitions":         int64(spec.Partitions),

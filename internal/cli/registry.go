@@ -46,6 +46,8 @@ func (c *cli) registryConfig(ctx context.Context) (registry.Config, error) {
 			return config, err
 		}
 		if u.User != nil {
+			// The URLs are addresses of one registry, so one login serves all of them. The last
+			// wins.
 			config.Username = u.User.Username()
 			config.Password, _ = u.User.Password()
 			u.User = nil
@@ -130,7 +132,8 @@ func (c *cli) discoverRegistry(ctx context.Context) ([]string, error) {
 }
 
 // lazySchemas converts between JSON and data with a schema. It finds the schema registry only when
-// a record first needs it, so that commands work without one.
+// a record first needs it, so that commands work without one. It looks only once, and remembers a
+// failure too.
 type lazySchemas func() (recordjson.Schemas, error)
 
 func (c *cli) schemas(ctx context.Context) lazySchemas {
@@ -151,7 +154,8 @@ func (l lazySchemas) ToJSON(ctx context.Context, c serde.Context, b []byte) (reg
 	case errors.Is(err, recordjson.ErrNoRegistry):
 		return registry.Transcoded{}, fmt.Errorf("the data seems to have a schema, but %w", err)
 	}
-	// ErrTemporary tells the caller that the fault is not in the data.
+	// ErrTemporary tells the caller that the fault is not in the data. Only a new lazySchemas looks
+	// for the registry again.
 	return registry.Transcoded{}, fmt.Errorf("%w: %w", serde.ErrTemporary, err)
 }
 

@@ -5,5 +5,6 @@ import (
 	"github.com/moldau/moldau/internal/restproxy"
 )
 
-// newRESTProxy creates the REST proxy for a broker, which must not import its clients.
+// newRESTProxy creates the REST proxy for a broker. The proxy uses a Kafka client library, so
+// package broker gets this function instead of importing it.
 func newRESTProxy(o broker.RESTOptions) broker.RESTProxy { return restproxy.New(restproxy.Options(o)) }

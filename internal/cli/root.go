@@ -207,7 +207,8 @@ func checkNoEmptyLists(cmd *cobra.Command) (err error) {
 // flags from the command's help and rejects them if they are set.
 func withoutClientFlags(cmd *cobra.Command) *cobra.Command {
 	clientFlags := append([]string{"bootstrap-server", "context", "registry", "timeout"}, credentialFlags...)
-	cmd.Annotations = map[string]string{offlineAnnotation: "true"}
+	// A message that suggests such a command does not add the connection flags to it.
+	cmd.Annotations = map[string]string{noBrokerConnectionAnnotation: "true"}
 	cmd.SetHelpFunc(func(cmd *cobra.Command, args []string) {
 		for _, name := range clientFlags {
 			cmd.Flag(name).Hidden = true

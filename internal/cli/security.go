@@ -186,7 +186,10 @@ func (a *authority) issueOrRenew(name string, hosts []string, env environ) (issu
 	if err != nil {
 		return issued, err
 	}
-	if isNode := len(hosts) > 0; isNode {
+	// For a new node, the operator creates issued.Config by copying another node's
+	// server.properties.
+	isNode := len(hosts) > 0
+	if isNode {
 		return issued, nil
 	}
 	if _, err := os.Stat(issued.Config); err == nil { // a renewal keeps the client's properties

@@ -151,7 +151,8 @@ func parseSecuredNodes(addresses []string) (nodes []securedNode, err error) {
 }
 
 // initCluster creates the certificate authority in a.dir, and the certificates and properties files
-// of the nodes and the administrator. It overwrites no existing cluster.
+// of the nodes and the administrator. It overwrites no existing cluster. It also refuses the files
+// of a run that has failed midway, which the operator must delete.
 func (a *authority) initCluster(nodes []securedNode) (cluster securedCluster, err error) {
 	names := []string{caKeyFile, caCertFile, clientFile, adminName}
 	for _, n := range nodes {

@@ -30,7 +30,7 @@ partition 0 of sub-topology 1.`,
 		ValidArgsFunction: c.completeGroups,
 		RunE: c.withApplication(func(ctx context.Context, cl *client, a *admin.Application) error {
 			d := cl.admin.DescribeApplication(ctx, a)
-			return c.printWithConnectionFlags(d, func(w io.Writer) { writeApplication(w, d, a) })
+			return c.printWithSuggestedCommands(d, func(w io.Writer) { writeApplication(w, d, a) })
 		}),
 	}
 }

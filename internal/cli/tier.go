@@ -51,11 +51,11 @@ brokers. With -o json, the output always has one entry per partition.`,
 			case err != nil:
 				return err
 			case topic == "":
-				return c.printWithConnectionFlags(statuses, func(w io.Writer) { writeTieredTopics(w, statuses) })
+				return c.printWithSuggestedCommands(statuses, func(w io.Writer) { writeTieredTopics(w, statuses) })
 			case len(statuses) == 0:
 				return notTieredError(topic)
 			}
-			return c.printWithConnectionFlags(statuses, func(w io.Writer) { writeTieredPartitions(w, statuses) })
+			return c.printWithSuggestedCommands(statuses, func(w io.Writer) { writeTieredPartitions(w, statuses) })
 		},
 	}
 }
@@ -163,7 +163,7 @@ func (f *bucketFlags) register(cmd *cobra.Command) {
 		"URL of the S3 service, if it is not the one that the brokers use")
 	cmd.Flags().StringVar(&f.Region, "region", "",
 		"region of the bucket (default: that of the brokers, or $AWS_REGION)")
-	registerConnectionFlags(cmd, &f.Options)
+	registerS3Flags(cmd, &f.Options)
 }
 
 // readBucket opens the object store and lists the topics that have objects in it. cl may be nil if

@@ -42,8 +42,9 @@ func (o *tierRestoreOptions) register(cmd *cobra.Command) {
 			"first make sure that it has stopped")
 	f.BoolVar(&o.allowMissing, "allow-missing", false, "continue although some objects are missing; "+
 		"reading them fails, and each partition of a new topic ends with its last object that exists")
-	// --replace removes those records from the log. Where the bucket has others at their offsets,
-	// the brokers set them aside: they keep them on disk for an operator to export or delete.
+	// --replace removes from an existing topic the records that it has not uploaded, if the bucket
+	// is ahead. Where the bucket has others at their offsets, the brokers set them aside: they keep
+	// them on disk for an operator to export or delete.
 	f.BoolVar(&o.replace, "replace", false,
 		"update existing topics whose bucket is ahead, as after 'moldau backup restore'; "+
 			"this sets aside the records that were produced to them since the restore")
@@ -79,7 +80,7 @@ permission to write. To upload and delete, add --take-ownership, or later run
 			}
 			o.configs = map[string]string{}
 			for key, value := range settings {
-				o.configs[key] = *value
+				o.configs[key] = *value // --config cannot express a null value
 			}
 			return c.restoreTier(cmd.Context(), o, args)
 		},
@@ -128,7 +129,7 @@ func (c *cli) restoreTier(ctx context.Context, o tierRestoreOptions, names []str
 	if err == nil && !o.dryRun {
 		err = r.attach(ctx)
 	}
-	return errors.Join(c.printWithConnectionFlags(r.topics, r.write), err)
+	return errors.Join(c.printWithSuggestedCommands(r.topics, r.write), err)
 }
 
 // attach creates or updates the topics from the bucket's records. It does so for all before it

@@ -29,8 +29,9 @@ func (r *tierRestorer) describeLocalLogs(ctx context.Context) error {
 	return nil
 }
 
-// conflictingRecords returns how many offsets follow the cluster's remote logs on the brokers and in the
-// bucket, in the partitions where the bucket has any. Some of them may hold the same records.
+// conflictingRecords returns how many offsets follow the cluster's remote logs on the brokers and
+// in the bucket, in the partitions where the bucket has any. Some of them may hold the same
+// records. local omits the partitions whose leaders have not answered.
 func (t *restoredTopic) conflictingRecords() (local, stored int64) {
 	for i := range t.stored.Partitions {
 		var s admin.TierStatus

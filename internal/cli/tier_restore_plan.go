@@ -89,6 +89,8 @@ func (r *tierRestorer) selectTopics(
 	var err error
 	if r.onlyExisting { // `tier take-ownership`
 		selected, err = selectExistingTopics(inventory, logs, names)
+		// Without names, the operator may expect all topics of the bucket to be taken over. The
+		// output therefore lists those that the cluster lacks.
 		for _, stored := range inventory {
 			if len(names) == 0 && current[stored.ID] == nil {
 				r.absent = append(r.absent, stored.Name())

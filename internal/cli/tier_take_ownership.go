@@ -44,6 +44,8 @@ Until then the former owner can take all its records back with --keep-local.
 	o.register(cmd)
 	cmd.Flags().BoolVar(&o.keepLocal, "keep-local", false,
 		"keep this cluster's records where the bucket is ahead, and delete those that another cluster has uploaded")
+	// Where the bucket is ahead, --replace makes the opposite choice: it takes the bucket's
+	// records, and discards those that this cluster has not uploaded.
 	cmd.MarkFlagsMutuallyExclusive("replace", "keep-local")
 	return cmd
 }

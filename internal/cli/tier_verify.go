@@ -101,7 +101,7 @@ func (c *cli) verifyTier(ctx context.Context, o tierVerifyOptions, topics []stri
 			return err
 		}
 		verifier.Reload = func(ctx context.Context) ([]tiertool.Log, error) {
-			current, err := tiertool.ReadInventory(ctx, store, func(int) {})
+			current, err := tiertool.ReadInventory(ctx, store, func(int) {} /* progress */)
 			if err != nil {
 				return nil, err
 			}
@@ -120,7 +120,7 @@ func (c *cli) verifyTier(ctx context.Context, o tierVerifyOptions, topics []stri
 			out.UnknownTopics = append(out.UnknownTopics, t.Name())
 		}
 	}
-	if err := c.printWithConnectionFlags(out, out.write); err != nil {
+	if err := c.printWithSuggestedCommands(out, out.write); err != nil {
 		return err
 	}
 	if len(out.Problems) == 0 {

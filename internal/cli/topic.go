@@ -140,7 +140,7 @@ func (c *cli) createTopics(ctx context.Context, names []string, o topicCreateOpt
 			Existed:     existed,
 		}
 		// A dry run creates nothing to wait for. For an existing topic, the metadata has the real
-		// counts.
+		// counts. It is awaited like a new one, because another client may have just created it.
 		if o.dryRun && !existed {
 			created = append(created, t)
 			continue

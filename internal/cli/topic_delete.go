@@ -100,6 +100,7 @@ func (c *cli) runTopicDelete(ctx context.Context, o topicDeleteOptions) error {
 		return err
 	}
 	// Only the topics that were shown are deleted, even if more match by now or one was recreated.
+	// DeleteTopicsByID reports UNKNOWN_TOPIC_ID as UNKNOWN_TOPIC_OR_PARTITION.
 	responses, err := cl.admin.DeleteTopicsByID(ctx, details)
 	if err != nil {
 		return admin.TranslateFor(err, names[0])

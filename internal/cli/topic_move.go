@@ -23,7 +23,7 @@ type topicMoveOptions struct {
 }
 
 func newTopicMove(c *cli) *cobra.Command {
-	o := topicMoveOptions{moves: moveOptions{listsMoves: true}}
+	o := topicMoveOptions{moves: moveOptions{printsEveryMove: true}}
 	cmd := &cobra.Command{
 		Use:   "move NAME --partition N",
 		Short: "Move partitions to other brokers or disks, or change their leader",

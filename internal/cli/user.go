@@ -71,7 +71,8 @@ func withPasswordFlags(c *cli, create bool, cmd *cobra.Command) *cobra.Command {
 	var o passwordOptions
 	cmd.Args = argsBetween(1, 1)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		// An existing user may have such a name, and must be able to change its password.
+		// An existing user may have a name that starts with "User:", and must be able to change its
+		// password.
 		if err := checkUserName(args[0]); err != nil && create {
 			return err
 		}

@@ -17,8 +17,8 @@ const cleanupPolicyKey = "cleanup.policy"
 // puts at risk.
 const anyTopic = "*"
 
-// lossRules holds the topic configs that decide which records are kept. Each rule reports whether a change
-// keeps fewer.
+// lossRules holds the topic configs that decide which records are kept. Each rule reports whether a
+// change keeps fewer. The values are normalized, as DescribeConfigs shows them: "TRUE" is "true".
 var lossRules = map[string]func(old, next string) bool{
 	cleanupPolicyKey:                 addsPolicy,
 	"retention.ms":                   lowersLimit,

@@ -58,7 +58,8 @@ func (d *decoder) readPassword(n *yaml.Node) (string, error) {
 	case "env":
 		password := d.sources.Getenv(name)
 		// The digest is a hash of all input, by which a node recognizes files that it has applied
-		// before.
+		// before. readRelative adds a password file to it too. The cluster stores only a salted and
+		// stretched hash of the digest.
 		d.addToDigest(password)
 		switch {
 		case password != "":

@@ -28,7 +28,8 @@ type pair struct {
 	value any
 }
 
-// plainScalar is the value of a config or a quota. In YAML, it needs no quotes to keep a number a string.
+// plainScalar is the value of a config or a quota. A number or a boolean is written without quotes,
+// because Load reads every scalar as text.
 type plainScalar string
 
 // add appends a pair unless its value is an empty string, mapping or []mapping. An empty

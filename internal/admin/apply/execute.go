@@ -63,9 +63,9 @@ func asPatterns(topics []string) string {
 }
 
 // Apply makes the changes and sets their Status. It starts with CheckAllowed, and ends after the
-// first step that fails. progress, which may be nil, is called with the number of changes that are
-// done. A step is a group of changes that are sent together. If another client has made one of them
-// first, its Status is Overtaken, and Apply plans the rest again.
+// first step that fails. progress, which may be nil, is called with the number of changes that have
+// been sent. A step is a group of changes that are sent together. If another client has made one of
+// them first, its Status is Overtaken, and Apply plans the rest again. The count then starts over.
 func (p *Plan) Apply(ctx context.Context, progress func(done int)) error {
 	if err := p.CheckAllowed(); err != nil {
 		return err
@@ -97,6 +97,8 @@ func (p *Plan) planAgain(ctx context.Context) (*Plan, error) {
 	if err := sleep(ctx, retryDelay); err != nil {
 		return nil, err
 	}
+	// Every deletion and every risk needs a confirmation, so a plan that passes here also passes
+	// CheckAllowed.
 	rest, err := NewPlan(ctx, p.cluster, p.manifest, p.options)
 	if err == nil && rest.NeedsConfirmation() {
 		return nil, errors.New("another client has changed the cluster, and the new plan needs a confirmation")

@@ -63,7 +63,7 @@ func Export(ctx context.Context, cluster Cluster, sections []string, scope Patte
 }
 
 // exporter is the state of one call of Export. It builds each entry as a mapping, an ordered list
-// of keys and values, whose method add omits an empty value.
+// of keys and values, whose method add omits an empty string or mapping, but not false or 0.
 type exporter struct {
 	*Document
 	cluster Cluster
@@ -173,6 +173,8 @@ func exportQueue(spec admin.QueueSpec) (m mapping) {
 	if spec.Topic != spec.Name {
 		m.add("topic", spec.Topic)
 	}
+	// A file cannot declare a queue without a dead-letter topic. If the config has been deleted,
+	// applying the document gives the queue the default one.
 	if spec.DeadLetterTopic != admin.DefaultDeadLetterTopic(spec.Name) {
 		m.add("deadLetterTopic", spec.DeadLetterTopic)
 	}

@@ -50,8 +50,9 @@ type Plan struct {
 	manifest *Manifest
 	options  Options
 	steps    []step
-	// hasImpossible means that the notes of a comparison have a difference that no change can remove.
-	hasImpossible bool
+	// hasUnsatisfiable means that the notes of a comparison have a difference that no change can
+	// remove.
+	hasUnsatisfiable bool
 }
 
 // An Action is what a change does.
@@ -114,7 +115,7 @@ type sender func(ctx context.Context, validateOnly bool) []error
 
 // HasDrift reports whether the cluster is known to differ from the manifest.
 func (p *Plan) HasDrift() bool {
-	return p.hasImpossible || slices.ContainsFunc(p.Changes, func(c *Change) bool { return !c.MayBeNeedless })
+	return p.hasUnsatisfiable || slices.ContainsFunc(p.Changes, func(c *Change) bool { return !c.MayBeNeedless })
 }
 
 // NeedsConfirmation reports whether the plan deletes something or has a risk.
@@ -243,9 +244,9 @@ func (p *planner) acceptRisk(c *Change, risk Risk) bool {
 	return true
 }
 
-// addImpossible reports a declaration that no change can satisfy, such as fewer partitions than the
-// topic has. For a comparison, that is a difference like any other.
-func (p *planner) addImpossible(at position, err error) {
+// reportUnsatisfiable reports a declaration that no change can satisfy, such as fewer partitions
+// than the topic has. For a comparison, that is a difference like any other.
+func (p *planner) reportUnsatisfiable(at position, err error) {
 	text := err.Error()
 	if hinted, ok := errors.AsType[*admin.Error](err); ok && hinted.Hint != "" {
 		text += "; " + hinted.Hint
@@ -255,7 +256,7 @@ func (p *planner) addImpossible(at position, err error) {
 		p.noteAtf(at, "skipped, because %s", text)
 	case p.options.CompareOnly:
 		p.noteAtf(at, "%s", text)
-		p.hasImpossible = true
+		p.hasUnsatisfiable = true
 	default:
 		p.mistakes.add(at, err)
 	}

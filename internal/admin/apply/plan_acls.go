@@ -19,9 +19,10 @@ type accessPlanner struct {
 	*planner
 	acls         []access.ACL // that exist
 	enforcesACLs bool
-	policy       access.Policy
-	// isPolicyKnown is false for Apache Kafka, which hides super.users, and without permission to read it.
-	isPolicyKnown bool
+	policy       access.Policy // super.users and allow.everyone.if.no.acl.found; zero if unknown
+	// areSuperUsersKnown is false for Apache Kafka, which hides super.users, and if reading it has
+	// failed for any other reason.
+	areSuperUsersKnown bool
 	// checkMayAlter returns an error if the caller may not change ACLs and users. Their requests have no
 	// mode that only validates.
 	checkMayAlter func() error
@@ -42,7 +43,8 @@ func (p *planner) planAccess(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// In this order, a run that stops halfway allows nothing that is denied both before and after it.
+	// In this order, a run that stops halfway allows nothing that is denied both before and after
+	// it, except that a user who is yet to be deleted has the new ALLOW ACLs for User:*.
 	allows, denials := a.findACLsToPrune()
 	if a.enforcesACLs {
 		a.planACLCreations()
@@ -62,10 +64,10 @@ func (a *accessPlanner) readACLs(ctx context.Context) error {
 	}
 	if !a.enforcesACLs && len(a.manifest.acls) > 0 {
 		// The declared ACLs cannot be created, because the cluster has no authorizer.
-		a.addImpossible(a.manifest.acls[0].at, err)
+		a.reportUnsatisfiable(a.manifest.acls[0].at, err)
 	}
 	a.policy, err = a.cluster.admin().AuthorizerPolicy(ctx)
-	a.isPolicyKnown = err == nil
+	a.areSuperUsersKnown = err == nil
 	return nil
 }
 
@@ -131,7 +133,8 @@ func (a *accessPlanner) mayLockOut(acl access.ACL, before access.Index, created 
 		mayApply := a.cluster.Username == "" || a.appliesToCaller(acl)
 		return mayApply && slices.Contains([]access.Operation{access.All, access.Alter, access.Describe}, acl.Operation)
 	}
-	// With allow.everyone.if.no.acl.found, the first ACL of the cluster excludes all whom it does not name.
+	// With allow.everyone.if.no.acl.found, the first ACL of the cluster excludes all whom it does
+	// not name. That risk goes unreported if the authorizer's settings could not be read.
 	alter := access.Action{
 		Principal: a.callerPrincipal(),
 		Operation: access.Alter,

@@ -74,8 +74,8 @@ func (p *planner) planQueue(ctx context.Context, q queue, current describedConfi
 	// Unlike a lower retention of a topic, no config of a group needs the user's confirmation.
 	settings := q.settings()
 	update := p.compareConfigs(c, groupResource(spec.Name), settings, current.onlyKeysOf(settings), findNoRisk)
-	// A complete queue needs at most other configs. The rest of this function creates its missing
-	// parts.
+	// If all parts of the queue exist, only its configs may have to change. Otherwise the rest of
+	// this function plans the creation of the missing parts.
 	if isComplete {
 		p.addConfigUpdates([]configUpdate{update})
 		return nil

@@ -197,8 +197,9 @@ func (sp *subjectPlanner) findRegistered(
 	}
 	sp.versions[s.name] = found.Number
 	if latest := slices.Max(numbers); found.Number < latest {
-		// No change can make an older version the latest again.
-		sp.addImpossible(s.at, &admin.Error{
+		// No change can make an older version the latest again. That fails a plan that is to be
+		// applied, but is only a note in a comparison or at startup, so planning continues.
+		sp.reportUnsatisfiable(s.at, &admin.Error{
 			Message: fmt.Sprintf("the schema is version %d of subject %s, whose latest version is %d",
 				found.Number, s.name, latest),
 			Hint: "update the file; to go back instead, delete the later versions with: " +

@@ -53,7 +53,9 @@ func (p *planner) planTopics(ctx context.Context) error {
 	var updates []configUpdate
 	for _, t := range existing {
 		switch current := configs[topicResource(t.name)]; {
-		case errors.Is(current.err, kerr.UnknownTopicOrPartition): // this broker has not heard of it yet
+		case errors.Is(current.err, kerr.UnknownTopicOrPartition):
+			// Another client has just created or deleted the topic. If it exists, the creation
+			// fails with TOPIC_ALREADY_EXISTS, and the topic is planned again.
 			missing = append(missing, t)
 		case current.err != nil:
 			p.mistakes.add(t.at, current.err)
@@ -149,8 +151,7 @@ func (p *planner) planPartitions(ctx context.Context, t topic) {
 		return
 	}
 	if t.partitions < current {
-		// No change can satisfy this declaration.
-		p.addImpossible(t.at, fmt.Errorf("topic %s has %d partitions, which cannot be reduced to %d",
+		p.reportUnsatisfiable(t.at, fmt.Errorf("topic %s has %d partitions, which cannot be reduced to %d",
 			t.name, current, t.partitions))
 		return
 	}
@@ -195,7 +196,7 @@ func (p *planner) checkReplicationFactors(ctx context.Context, existing []topic)
 			}
 		}
 		if current := running.replicationOf(p.topics[t.name]); current != declared {
-			p.addImpossible(t.at, &admin.Error{
+			p.reportUnsatisfiable(t.at, &admin.Error{
 				Message: fmt.Sprintf("topic %s has the replication factor %s, not %d",
 					t.name, current.Range(), declared.Min),
 				Hint: fmt.Sprintf("correct the file, or run: moldau topic alter %s --replication-factor %d",

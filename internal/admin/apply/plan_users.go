@@ -73,9 +73,8 @@ func (a *accessPlanner) planUserDeletion(u admin.User) {
 			u.Name)
 		return
 	}
-	// Without the policy, super.users is unknown. A scope that matches every user may then include
-	// a node's.
-	if !a.isPolicyKnown && a.options.Scope.match(unusualName) {
+	// Apache Kafka hides super.users. A scope that matches every user may then include a node's.
+	if !a.areSuperUsersKnown && a.options.Scope.match(unusualName) {
 		a.notef("user %s is kept, because the cluster does not say whether the nodes log in with it; "+
 			"to delete it, use a scope other than *", u.Name)
 		return
@@ -100,7 +99,7 @@ func (a *accessPlanner) planUser(ctx context.Context, u user, current admin.User
 		case isAsDeclared:
 		case a.options.CompareOnly:
 			// In a comparison, this is a difference that no change can remove.
-			a.addImpossible(u.at, err)
+			a.reportUnsatisfiable(u.at, err)
 		default:
 			a.mistakes.add(u.at, err)
 		}
@@ -118,7 +117,7 @@ func (a *accessPlanner) planUser(ctx context.Context, u user, current admin.User
 	if !slices.Equal(existing, u.mechanisms) {
 		c.Details = []string{fmt.Sprintf("mechanisms: %v -> %v", existing, u.mechanisms)}
 	}
-	isSame, err := a.cluster.hasPassword(ctx, current, u.password)
+	isSame, err := a.cluster.matchesPassword(ctx, current, u.password)
 	switch {
 	case errors.Is(err, admin.ErrCannotCompare):
 		c.MayBeNeedless = len(c.Details) == 0 // the password may be the same, so it does not count as drift
@@ -148,13 +147,13 @@ func (a *accessPlanner) planUser(ctx context.Context, u user, current admin.User
 	return nil
 }
 
-// hasPassword reports whether the credentials of a user have the password, as far as they can be compared.
-// The error wraps admin.ErrCannotCompare if none can.
-func (c Cluster) hasPassword(ctx context.Context, u admin.User, password string) (bool, error) {
+// matchesPassword reports whether the credentials of a user were derived from password, as far as
+// they can be compared. The error wraps admin.ErrCannotCompare if none can.
+func (c Cluster) matchesPassword(ctx context.Context, u admin.User, password string) (bool, error) {
 	isCompared := false
 	for _, mechanism := range mechanismsOf(u) {
 		// A Moldau broker compares the password. With Apache Kafka, a login has to test it.
-		matches, err := c.admin().HasPassword(ctx, u.Name, mechanism, password)
+		matches, err := c.admin().MatchesPassword(ctx, u.Name, mechanism, password)
 		if errors.Is(err, admin.ErrCannotCompare) {
 			matches, err = c.Connector.AcceptsPassword(ctx, c.Address, u.Name, mechanism, password)
 		}
@@ -174,8 +173,10 @@ func (c Cluster) hasPassword(ctx context.Context, u admin.User, password string)
 
 // addUserChange gives a user the declared mechanisms and password. Without mechanisms, it deletes the user.
 func (a *accessPlanner) addUserChange(c *Change, current admin.User, declared user) {
-	// One request changes one credential. That of the caller's mechanism is the last: it may be the only
-	// one that a new plan can compare, and the caller may need it until then.
+	// One request changes one credential. That of the caller's mechanism is the last, because the
+	// caller may need it until then. Also, on Apache Kafka a password is compared by logging in,
+	// which may work only with that mechanism. If it were first, a run after an interruption would
+	// find the new password there and leave the other credential unchanged.
 	login := a.cluster.Connector.SASL
 	isCallers := func(mechanism string) bool { return login != nil && login.Name() == mechanism }
 	var credentials []admin.Credential

@@ -176,7 +176,9 @@ func (c Cluster) checkMayDeleteTopic(ctx context.Context, name string) error {
 		return admin.TranslateFor(err, name)
 	}
 	for _, t := range resp.Topics {
-		// permits tests the operation's bit in the authorized operations (KIP-430).
+		// permits tests the operation's bit in the authorized operations (KIP-430). A topic that
+		// the caller could describe for the plan has an error only if it has changed since. The
+		// deletion then reports that.
 		if t.ErrorCode == 0 && !permits(t.AuthorizedOperations, access.Delete) {
 			return admin.TranslateError(kerr.TopicAuthorizationFailed, name, "DELETE permission is required")
 		}
@@ -194,6 +196,7 @@ func (c Cluster) checkStillUnused(ctx context.Context, t *existingTopic) error {
 		return err
 	}
 	for _, partition := range partitions[*t.Topic] {
+		// ListOffsets has succeeded, so no end should be missing. One that is counts as records.
 		if end := ends.Lookup(*t.Topic, partition); end == nil || *end > 0 {
 			return errors.New("it has received records since the plan was made")
 		}

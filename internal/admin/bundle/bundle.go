@@ -1,8 +1,9 @@
 // Package bundle collects the state of a cluster and the diagnostics of its nodes into one zip file for a
 // bug report.
 //
-// A bundle is needed most when the cluster is broken. So all files are collected at the same time, each
-// has a deadline, and one that cannot be had is listed in the manifest instead of failing the bundle.
+// A bundle is needed most when the cluster is broken. So independent files are collected at the
+// same time, under one deadline, and one that cannot be had is listed in the manifest instead of
+// failing the bundle.
 package bundle
 
 import (
@@ -30,7 +31,7 @@ type Options struct {
 	Attachments []Attachment
 	// Recording is the duration of the CPU and mutex profiles. With 0 there are none.
 	Recording time.Duration
-	// Timeout limits the wait for each file, beyond Recording.
+	// Timeout limits the wait for all files together, beyond Recording.
 	Timeout  time.Duration
 	Scrubber *redact.Scrubber // removes secrets from the files
 	Version  string           // of the program that writes the bundle
@@ -71,7 +72,8 @@ type task struct {
 	collect func(context.Context) ([]byte, error)
 }
 
-// A job is a list of tasks that run one after the other. All jobs run at the same time.
+// A job is a list of tasks that run one after the other. All jobs run at the same time. If a task
+// hangs until the deadline, the later ones of its job time out too.
 type job []task
 
 type result struct {

@@ -20,7 +20,10 @@ func (o Options) clusterJobs(m *Manifest) []job {
 	}
 	groups := o.jsonTask("groups", func(ctx context.Context) (any, error) {
 		groups, err := cl.ListGroups(ctx, nil /* states */, nil /* types */)
-		return cl.MeasureGroups(ctx, groups), err
+		if err != nil {
+			return nil, err
+		}
+		return cl.MeasureGroups(ctx, groups), nil
 	})
 	transactions := o.jsonTask("transactions", func(ctx context.Context) (any, error) {
 		listed, err := cl.ListTransactions(ctx, []string{"Ongoing", "PrepareCommit", "PrepareAbort"})
@@ -84,6 +87,7 @@ func (o Options) describeACLs(ctx context.Context) (any, error) {
 	return lines, err
 }
 
+// jsonTask writes the result of read as JSON. After an error, the whole file is missing.
 func (o Options) jsonTask(name string, read func(context.Context) (any, error)) task {
 	return task{"cluster/" + name + ".json", func(ctx context.Context) ([]byte, error) {
 		v, err := read(ctx)

@@ -221,7 +221,10 @@ func (c *cluster) repair(partitions []*partition) error {
 		for len(p.replicas) < p.Factor {
 			p.assign(append(slices.Clone(p.replicas), c.bestNewReplica(p)))
 		}
-		for len(p.replicas) < len(c.brokers) {
+		if len(p.replicas) == len(c.brokers) {
+			continue // no broker is free to take a replica
+		}
+		for {
 			from, to := c.worstReplica(p), c.bestNewReplica(p)
 			// A move makes the racks more even only if their counts differ by at least 2.
 			if p.countInRack(from.Rack)-p.countInRack(to.Rack) < 2 {
@@ -258,8 +261,9 @@ func (c *cluster) bestNewReplica(p *partition) *broker {
 }
 
 // load returns how full b is, as seen by a replica of p: bytes matter to a large partition, and
-// only the replica count to an empty one. It is the slope of the cost that balancing minimizes.
-// share gives a quantity as a multiple of its mean per broker.
+// only the replica count to an empty one. share gives a quantity as a multiple of its mean per
+// broker. The result is proportional to the slope of the sum of the squared shares, when a replica
+// of p is added to b.
 func (c *cluster) load(p *partition, b *broker) float64 {
 	return c.bytes.share(float64(b.bytes))*c.bytes.share(float64(p.Bytes)) +
 		c.replicas.share(float64(b.replicas))*c.replicas.share(1)

@@ -8,8 +8,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/schemaformat"
 )
 
-// DetectType returns the language of a schema from its text and the name of its file. It returns "" for
-// a text that has two meanings, such as {"type":"string"}.
+// DetectType returns the language of a schema from its text and the name of its file. It is a guess
+// that knows only the usual forms. It returns "" for the others, and for a text that has two
+// meanings, such as {"type":"string"}. The JSON Schemas true and false are taken for Avro.
 func DetectType(path, text string) schemaformat.Type {
 	var root map[string]any
 	isObject := json.Unmarshal([]byte(text), &root) == nil

@@ -22,6 +22,7 @@ type ImportOptions struct {
 	// DropRules imports versions and configs without their ruleSet. Otherwise they fail.
 	DropRules bool
 	// Progress gets the count of subjects that were read, and then of versions that were written.
+	// It must not be nil.
 	Progress func(step string, done, total int)
 }
 
@@ -311,6 +312,8 @@ func (im *importer) reserveIDs(ctx context.Context) error {
 		// A path cannot hold the empty prefix of the default context, whose other form is ":.:".
 		path := "/contexts" + pathSegment(cmp.Or(context, ":.:")) + "/schemas/max-id"
 		err := im.write(ctx, http.MethodPut, path, map[string]int32{"maxId": id})
+		// A rejection is a single failure. It means that the context is read-only or the registry
+		// is full, and so takes no new schemas either.
 		if err := im.record(fmt.Sprintf("reserve the IDs up to %d", id), err); err != nil {
 			return err
 		}

@@ -103,10 +103,7 @@ func requestedPage(line string) (page string, ok bool) {
 func (l accessLog) countDirectly() (views map[string]int, total, skipped int, err error) {
 	views = make(map[string]int)
 	skipped, err = l.eachView(func(page, _ string) {
-		if views[page] == 0 {
-			page = strings.Clone(page) // do not retain the line
-		}
-		views[page]++
+		views[strings.Clone(page)]++ // each assignment stores the key, which must not retain the line
 		total++
 	})
 	if err == nil && total == 0 {

@@ -52,6 +52,7 @@ func (c *cluster) startBroker(settings []string) (b *brokerProcess, err error) {
 		_ = w.Close()
 	}()
 	go func() { // exits when w is closed
+		// The broker prints only its info here. If it exits before that, c.fail reports it.
 		if json.NewDecoder(stdout).Decode(&b.info) == nil {
 			close(b.ready)
 		}
@@ -71,8 +72,8 @@ func (c *cluster) awaitReady(ctx context.Context) error {
 	return nil
 }
 
-// killLeader kills the broker that leads the first partition of the access log, and returns its
-// index.
+// killLeader kills the broker that leads partition 0 of the demo's input topic, which has topicID,
+// and returns its index.
 func (c *cluster) killLeader(ctx context.Context, client *kgo.Client, topicID [16]byte) (int, error) {
 	leader, err := awaitLeader(ctx, client, topicID)
 	if err != nil {

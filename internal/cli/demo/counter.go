@@ -79,6 +79,7 @@ func (c *countsReader) poll(ctx context.Context) error {
 	}
 	fetches.EachRecord(func(r *kgo.Record) {
 		c.next[r.Partition] = r.Offset + 1
+		// CountViews writes 8 bytes and no tombstones, and no other producer is expected.
 		n := int(binary.BigEndian.Uint64(r.Value)) // the page's new count, which replaces its old one
 		c.total += n - c.views[string(r.Key)]
 		c.views[string(r.Key)] = n

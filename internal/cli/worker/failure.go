@@ -16,7 +16,9 @@ import (
 const attemptLimitTimeout = 3 * time.Second
 
 // reportFailure says what has become of a record whose command has failed. status is the confirmed
-// acknowledgement. It returns true if the record is known to have been released on its last attempt.
+// acknowledgement. It returns true if the record is known to have been released on its last
+// attempt. A dead record is one that the share group has archived, with a dead letter if it has a
+// topic for those.
 func (r *runner) reportFailure(d *delivery, status kgo.AckStatus) (isExhausted bool) {
 	if d.failure == "" { // the command has succeeded, or the record is not at fault
 		return false
@@ -39,8 +41,9 @@ func (r *runner) reportFailure(d *delivery, status kgo.AckStatus) (isExhausted b
 	return false
 }
 
-// readAttemptLimit returns the queue's limit, or 0 if it is unknown. It asks each time, because the
-// limit can change while the worker runs, but not again once the permission was denied.
+// readAttemptLimit returns the share group's delivery count limit, or 0 if it is unknown. It asks
+// each time, because the limit can change while the worker runs, but not again once the permission
+// was denied.
 func (r *runner) readAttemptLimit() int64 {
 	if r.isLimitDenied.Load() {
 		return 0

@@ -25,7 +25,7 @@ func (w *worker) join() (*kgo.Client, error) {
 // which fetch the records and run the commands, begin.
 func (w *worker) OnBrokerE2E(_ kgo.BrokerMetadata, key int16, exchange kgo.BrokerE2E) {
 	if wire.Key(key) == wire.ShareGroupHeartbeat && exchange.Err() == nil {
-		w.stopJoining()
+		w.markJoined()
 	}
 }
 

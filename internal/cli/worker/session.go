@@ -121,7 +121,9 @@ func (s *session) fetch(wait time.Duration) (*delivery, error) {
 }
 
 func partitionError(p partition, code int16) error {
-	if code == kerr.UnknownServerError.Code { // until the coordinator has initialized the state
+	// A broker sends this code until the coordinator has initialized the state. It has no code of
+	// its own, so the rare internal error, which the broker logs, gets the same wording.
+	if code == kerr.UnknownServerError.Code {
 		return fmt.Errorf("the group has no state for partition %d of %s yet", p.index, p.topic)
 	}
 	return admin.TranslateFor(kerr.ErrorForCode(code), p.topic)

@@ -2,10 +2,10 @@
 // (KIP-932), and acknowledges the record according to the command's exit status.
 //
 // The worker is one member of the group. Each of the commands that may run at once has a runner,
-// which locks one record at a time, in any partition. The runners send their own fetches. A share
-// consumer of franz-go accepts the records of a poll at the next one, so each runner would need a
-// member, and would be idle whenever the few partitions assigned to it are. A broker serves a fetch
-// whatever the assignment.
+// which locks one record at a time, in any partition. The runners send their own fetches, which a
+// broker serves whatever the assignment. They cannot use one share consumer of franz-go, because
+// each poll accepts the records of the previous poll. With one consumer each, a runner would be
+// idle whenever its few assigned partitions have no records.
 //
 // If a command cannot be started, or is stopped by a shutdown or the loss of the lock, its record
 // is not at fault and is not acknowledged. The runner closes its session instead, which returns the
@@ -29,17 +29,17 @@ import (
 	"github.com/moldau/moldau/internal/admin"
 )
 
-// Options configures Run. A zero limit means none.
+// Options configures Run. Timeout, Max and Idle do not apply if they are 0.
 type Options struct {
 	Queue   string
 	Topics  []string
 	Command []string // the program and its arguments
 	Env     []string // as in os.Environ
 
-	Concurrency    int
+	Concurrency    int // the number of runners; at least 1
 	RejectStatuses []int
 	Timeout        time.Duration // of one command
-	Grace          time.Duration // for the running commands, once the worker stops
+	Grace          time.Duration // for the running commands, once the worker stops; 0 stops them at once
 	Max            int64         // deliveries
 	Idle           time.Duration // without a running command or a ready record
 
@@ -76,13 +76,13 @@ func Run(ctx context.Context, o Options) (Result, error) {
 	w.interrupted = interrupted
 	w.polling, w.stop = context.WithCancel(interrupted)
 	defer w.stop()
-	w.joining, w.stopJoining = context.WithCancel(w.polling)
+	w.joining, w.markJoined = context.WithCancel(w.polling)
 
 	// The member fetches nothing. It makes the coordinator create the state of new partitions, and
 	// refuse to reset or delete the group.
 	member, err := w.join()
 	if err != nil {
-		return Result{}, firstError([]error{err})
+		return Result{}, firstUnlessCanceled([]error{err})
 	}
 	defer w.leave(member)
 
@@ -102,11 +102,12 @@ func Run(ctx context.Context, o Options) (Result, error) {
 		running.Go(func() { w.stopWhenIdle(admin.NewClient(member)) })
 	}
 	running.Wait()
-	return w.mu.result, firstError(errs)
+	return w.mu.result, firstUnlessCanceled(errs)
 }
 
-// firstError returns one error, because the runners usually fail for the same reason.
-func firstError(errs []error) error {
+// firstUnlessCanceled returns one error, because the runners usually fail for the same reason. A
+// cancellation is the normal way to stop, and no error.
+func firstUnlessCanceled(errs []error) error {
 	for _, err := range errs {
 		if err != nil && !errors.Is(err, context.Canceled) {
 			return err
@@ -122,7 +123,7 @@ type worker struct {
 	polling     context.Context    // ends when the runners are to take no more records
 	stop        context.CancelFunc // ends polling
 	joining     context.Context    // ends once the coordinator has answered
-	stopJoining context.CancelFunc
+	markJoined  context.CancelFunc // ends joining
 
 	isLimitDenied atomic.Bool // the user may not read the limit of attempts
 
