@@ -196,9 +196,10 @@ func TestReplicationFactorDuringReassignment(t *testing.T) {
 }
 
 func TestRepeatedMergesAreReadOnce(t *testing.T) {
-	_, err := loadText("x-a: &a {<<: [*a, *a, *a]}\ntopics: [*a]")
-	if n := len(mistakesIn(err)); n == 0 || n > 10 {
-		t.Errorf("a cycle caused %d mistakes", n)
+	var err error
+	allocations := testing.AllocsPerRun(1, func() { _, err = loadText("x-a: &a {<<: [*a, *a, *a]}\ntopics: [*a]") })
+	if err == nil || allocations > 10_000 {
+		t.Errorf("a cycle took %.0f allocations, with the error %v", allocations, err)
 	}
 	const diamond = "x-a: &a {name: t}\nx-b: &b {<<: *a}\nx-c: &c {<<: *a}\ntopics: [{<<: [*b, *c]}]"
 	if _, err := loadText(diamond); err != nil {
