@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -178,18 +179,30 @@ func (s *stoppedBroker) locatePartitions() error {
 				s.partitionDirs[p.Partition] = p.Dir
 			}
 		}
-		if err := errors.Join(mergeCheckpoint(s.starts, d, logdir.LogStarts),
-			mergeCheckpoint(s.recoveryPoints, d, logdir.RecoveryPoints)); err != nil {
+	}
+	for _, d := range s.dirs {
+		if err := s.mergeCheckpoint(s.starts, d, logdir.LogStarts); err != nil {
+			return err
+		}
+		if err := s.mergeCheckpoint(s.recoveryPoints, d, logdir.RecoveryPoints); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// mergeCheckpoint raises each entry of offsets to its value in checkpoint c of d.
-func mergeCheckpoint(offsets map[moldau.TopicPartition]moldau.Offset, d *logdir.Directory, c logdir.Checkpoint) error {
+// mergeCheckpoint raises each entry of offsets to its value in checkpoint c of d. It skips the
+// partitions that are in another log directory, whose entries may be those of a deleted topic of
+// the same name.
+func (s *stoppedBroker) mergeCheckpoint(
+	offsets map[moldau.TopicPartition]moldau.Offset, d *logdir.Directory, c logdir.Checkpoint,
+) error {
 	saved, err := d.ReadCheckpoint(c)
 	for tp, o := range saved {
+		dir, isFound := s.partitionDirs[tp]
+		if isFound && filepath.Dir(dir) != filepath.Clean(d.Path()) {
+			continue
+		}
 		offsets[tp] = max(offsets[tp], o)
 	}
 	return err
