@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"math"
 	"path/filepath"
 	"slices"
@@ -36,10 +37,11 @@ func inspectDirs(fsys env.FS, paths []string) (b brokerDirs, err error) {
 		if hasMetadata {
 			b.metadataDir = path
 		}
-		d, err := logdir.Inspect(fsys, path)
-		if err != nil && hasMetadata { // a metadata.log.dir that is not in log.dirs
+		_, err := fsys.Stat(filepath.Join(path, "meta.properties"))
+		if hasMetadata && errors.Is(err, fs.ErrNotExist) { // a metadata.log.dir that is not in log.dirs
 			continue
 		}
+		d, err := logdir.Inspect(fsys, path)
 		if err != nil {
 			return b, err
 		}
@@ -53,7 +55,7 @@ func inspectDirs(fsys env.FS, paths []string) (b brokerDirs, err error) {
 		case id.ClusterID != b.identity.ClusterID || id.NodeID != b.identity.NodeID:
 			return b, fmt.Errorf("%s belongs to node %d of cluster %s, but %s does not; "+
 				"all directories must belong to one broker",
-				paths[0], b.identity.NodeID, b.identity.ClusterID, path)
+				b.dirs[0].Path(), b.identity.NodeID, b.identity.ClusterID, path)
 		}
 		b.dirs = append(b.dirs, d)
 	}

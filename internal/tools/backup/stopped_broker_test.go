@@ -43,3 +43,16 @@ func TestCheckpointOfAnotherDirectoryIsIgnored(t *testing.T) {
 		t.Errorf("the backup has the offsets %d to %d, want 0 to 3", p.Start, p.End)
 	}
 }
+
+func TestUnreadableLogDirIsNotTakenForMetadataDir(t *testing.T) {
+	fsys := memfs.New()
+	if err := fsys.MkdirAll(filepath.Join("/data", cluster.MetadataDir)); err != nil {
+		t.Fatal(err)
+	}
+	if err := replaceFile(fsys, "/data/meta.properties", []byte("garbage")); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := inspectDirs(fsys, []string{"/data"}); !strings.Contains(fmt.Sprint(err), "log directory /data") {
+		t.Errorf("got %v, want the reason why /data is unreadable", err)
+	}
+}
