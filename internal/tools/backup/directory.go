@@ -74,19 +74,30 @@ func (d directory) prepare(_ context.Context, logDirs []string) (release func(),
 
 // checkLocation rejects a repository that overlaps a log directory.
 func (d directory) checkLocation(logDirs []string) error {
+	root := absolute(d.root)
 	dirs := slices.Clone(logDirs)
-	for dir := filepath.Clean(d.root); dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+	// logDirs is empty for a backup over the network, so the parents are inspected too.
+	for dir := root; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
 		if _, err := logdir.Inspect(d.fsys, dir); err == nil {
 			dirs = append(dirs, dir)
 		}
 	}
 	for _, dir := range dirs {
-		if env.Within(d.root, dir) || env.Within(dir, d.root) {
+		if env.Within(root, absolute(dir)) || env.Within(absolute(dir), root) {
 			return fmt.Errorf("repository %s and log directory %s overlap; "+
 				"choose a separate directory, preferably on another disk", d.root, dir)
 		}
 	}
 	return nil
+}
+
+// absolute cleans a path, and resolves a relative one if the working directory is known.
+func absolute(name string) string {
+	isRooted := path.IsAbs(filepath.ToSlash(name))
+	if resolved, err := filepath.Abs(name); err == nil && !isRooted {
+		return resolved
+	}
+	return filepath.Clean(name)
 }
 
 // begin starts a draft and returns its ID. That is always the given one, because a directory has

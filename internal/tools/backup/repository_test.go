@@ -6,6 +6,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 )
 
@@ -74,5 +75,14 @@ func TestFailedBackupFreesItsSpace(t *testing.T) {
 		if e.IsDir() {
 			t.Errorf("the backup left %s behind", e.Name())
 		}
+	}
+}
+
+func TestRelativeRepositoryInLogDirIsRejected(t *testing.T) {
+	logDir := t.TempDir()
+	t.Chdir(logDir)
+	repo := directory{env.Real().FS, "backups"}
+	if err := repo.checkLocation([]string{logDir}); err == nil {
+		t.Error("a repository inside the log directory was accepted")
 	}
 }
