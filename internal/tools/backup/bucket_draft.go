@@ -87,10 +87,13 @@ func (d *bucketDraft) renewMarker(ctx context.Context) error {
 	if now.Sub(d.renewed) < markerRenewal {
 		return nil
 	}
-	d.renewed = now
-	return d.retry(ctx, func() error {
+	err := d.retry(ctx, func() error {
 		return objectstore.PutBytes(ctx, d.store, d.marker, []byte(now.Format(time.RFC3339)))
 	})
+	if err == nil {
+		d.renewed = now
+	}
+	return err
 }
 
 // deleteAbandonedDrafts deletes expired markers, and their files unless the backup was finished. It

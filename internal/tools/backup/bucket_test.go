@@ -239,3 +239,18 @@ func TestBucketOutage(t *testing.T) {
 		}
 	})
 }
+
+func TestFailedMarkerRenewalIsRepeated(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := memstore.New()
+		d := &bucketDraft{bucket: newBucket(store), marker: markerPrefix + "id/name"}
+		store.SetDown(true)
+		if d.renewMarker(t.Context()) == nil {
+			t.Fatal("the marker was renewed during an outage")
+		}
+		store.SetDown(false)
+		if err := d.renewMarker(t.Context()); err != nil || len(store.Keys(markerPrefix)) != 1 {
+			t.Errorf("the markers are %v after the outage: %v", store.Keys(markerPrefix), err)
+		}
+	})
+}
