@@ -560,3 +560,21 @@ func TestLinks(t *testing.T) {
 		t.Errorf("linked %v, want %v", linked, want)
 	}
 }
+
+func TestSwapsBelowACleanedFileAreImported(t *testing.T) {
+	fsys := memfs.New()
+	const complete = "00000000000000000000.log.swap"
+	for _, name := range []string{
+		complete,
+		"00000000000000000010.index.swap",
+		"00000000000000000010.log.cleaned",
+		"00000000000000000020.log.swap",
+	} {
+		if err := replaceFile(fsys, "/"+name, nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got, err := unfinishedSwaps(fsys, "/"); err != nil || !slices.Equal(got, []string{complete}) {
+		t.Errorf("got %v, %v; want only %s", got, err, complete)
+	}
+}

@@ -487,17 +487,19 @@ func activeAndEmpty(files []commitlog.LogFile) (active moldau.Offset, empty map[
 	return active, empty
 }
 
-// unfinishedSwaps lists a log's .swap files. It returns none if a .cleaned file exists: the .swap
-// files are then part of an incomplete segment split, and the original segment still exists.
+// unfinishedSwaps lists the .swap files of a log that Apache Kafka's recovery would complete. Those
+// from the lowest offset of a .cleaned file on are part of an incomplete segment split, whose
+// original segment still exists (KAFKA-6264).
 func unfinishedSwaps(fsys env.FS, dir string) (names []string, err error) {
 	entries, err := fsys.ReadDir(dir)
 	if err != nil {
 		return nil, err
 	}
-	for _, e := range entries {
+	for _, e := range entries { // sorted by name, and so by base offset
 		switch filepath.Ext(e.Name()) {
 		case ".cleaned":
-			return nil, nil
+			base, _, _ := strings.Cut(e.Name(), ".")
+			return slices.DeleteFunc(names, func(name string) bool { return strings.HasPrefix(name, base) }), nil
 		case ".swap":
 			names = append(names, e.Name())
 		}
