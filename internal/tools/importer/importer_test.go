@@ -578,3 +578,16 @@ func TestSwapsBelowACleanedFileAreImported(t *testing.T) {
 		t.Errorf("got %v, %v; want only %s", got, err, complete)
 	}
 }
+
+func TestSecondMetadataLogIsRejected(t *testing.T) {
+	fsys, _ := loadFixture(t)
+	if err := fsys.MkdirAll("/second/" + apacheMetadata); err != nil {
+		t.Fatal(err)
+	}
+	if err := replaceFile(fsys, "/second/meta.properties", readFile(t, fsys, "/kafka/meta.properties")); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := NewPlan(fsys, []string{"/second", "/kafka"}); !strings.Contains(fmt.Sprint(err), "not in use") {
+		t.Errorf("got %v, want an error about the two metadata logs", err)
+	}
+}

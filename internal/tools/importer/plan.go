@@ -108,9 +108,15 @@ func NewPlan(fsys env.FS, paths []string) (p *Plan, err error) {
 		if err != nil {
 			return p, err
 		}
-		if _, err := fsys.Stat(filepath.Join(d.Path(), apacheMetadata)); err == nil {
-			metadataDir = filepath.Join(d.Path(), apacheMetadata)
+		found := filepath.Join(d.Path(), apacheMetadata)
+		if _, err := fsys.Stat(found); err != nil {
+			continue
 		}
+		if metadataDir != "" {
+			return p, fmt.Errorf("the metadata log is in %s and in %s: remove the one that is not in use",
+				metadataDir, found)
+		}
+		metadataDir = found
 	}
 	if metadataDir == "" {
 		return p, fmt.Errorf("none of %s contains %s; also specify the metadata.log.dir directory",
