@@ -134,6 +134,7 @@ func TestVerifyComparesTransactionsWithMarkers(t *testing.T) {
 			expectFinding(fmt.Sprintf("bit %d of byte %d", bit, at), b)
 		}
 	}
+	expectFinding("with the first twice", append(bytes.Clone(original[:34]), original...))
 	expectFinding("without the first", original[34:])
 	expectFinding("without the second", original[:34])
 	w.editFile(t, name, func([]byte) []byte { return original })

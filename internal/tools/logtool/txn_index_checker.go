@@ -86,6 +86,9 @@ func (c *txnIndexChecker) findMismatch(list []commitlog.AbortedTxn) string {
 	// marker.
 	indexed := make(map[moldau.Offset]commitlog.AbortedTxn, len(list))
 	for _, a := range list {
+		if _, isRepeated := indexed[a.Last]; isRepeated {
+			return fmt.Sprintf("two entries refer to the abort marker at offset %d", a.Last)
+		}
 		indexed[a.Last] = a
 	}
 	for _, m := range c.markers {
