@@ -400,7 +400,12 @@ func (p *repairPlanner) correctMaxTimestamps(file string) error {
 // planRemoveMarker plans to remove the corruption marker file, if it exists.
 func (p *repairPlanner) planRemoveMarker() {
 	path := filepath.Join(p.dir, commitlog.CorruptionMarkerName)
-	if _, err := p.fsys.Stat(path); err != nil {
+	_, err := p.fsys.Stat(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return
+	}
+	if err != nil {
+		p.addStep(func() error { return err }, "look for the corruption marker %s", commitlog.CorruptionMarkerName)
 		return
 	}
 	p.addStep(func() error { return errors.Join(p.fsys.Remove(path), p.fsys.SyncDir(p.dir)) },

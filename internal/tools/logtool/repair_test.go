@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io/fs"
 	"math"
 	"slices"
 	"strings"
@@ -212,5 +213,17 @@ func TestTruncationOmitsRepairsOfRemovedFiles(t *testing.T) {
 				t.Errorf("after the repair: %+v", after)
 			}
 		})
+	}
+}
+
+type failingStat struct{ env.FS }
+
+func (failingStat) Stat(string) (fs.FileInfo, error) { return nil, fs.ErrPermission }
+
+func TestRepairFailsIfTheMarkerCannotBeChecked(t *testing.T) {
+	w := newClosedLog(t, commitlog.DefaultConfig())
+	plan := PlanLogRepair(failingStat{w.fs}, w.verify(t, true), "" /* mode */)
+	if err := plan.Apply(); !errors.Is(err, fs.ErrPermission) {
+		t.Errorf("got %v, want the error of Stat", err)
 	}
 }
