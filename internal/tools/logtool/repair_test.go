@@ -13,6 +13,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/logdir"
@@ -225,5 +226,25 @@ func TestRepairFailsIfTheMarkerCannotBeChecked(t *testing.T) {
 	plan := PlanLogRepair(failingStat{w.fs}, w.verify(t, true), "" /* mode */)
 	if err := plan.Apply(); !errors.Is(err, fs.ErrPermission) {
 		t.Errorf("got %v, want the error of Stat", err)
+	}
+}
+
+func TestLostPartitionsAreSortedAndNeedAListing(t *testing.T) {
+	v := &dirVerifier{
+		Target: &Target{fsys: memfs.New(), LogDir: "/"},
+		report: &Report{},
+		listed: map[moldau.TopicPartition]ident.TopicID{},
+	}
+	for p := range int32(10) {
+		v.listed[moldau.TopicPartition{Topic: "t", Partition: p}] = ident.TopicID{1}
+	}
+	err := v.findLostPartitions(nil /* dirs */)
+	byFile := func(a, b Finding) int { return strings.Compare(a.File, b.File) }
+	if found := v.report.Findings; err != nil || len(found) != 10 || !slices.IsSortedFunc(found, byFile) {
+		t.Errorf("got %+v, %v", found, err)
+	}
+	v.LogDir = "/absent"
+	if v.findLostPartitions(nil /* dirs */) == nil {
+		t.Error("a directory that cannot be listed has passed")
 	}
 }

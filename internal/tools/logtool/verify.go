@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"path/filepath"
 	"slices"
 
@@ -68,7 +69,10 @@ func (t *Target) Verify(progress Progress) (*Report, error) {
 		return nil, err
 	}
 	if t.LogDir != "" { // empty for a partition directory outside of any log directory
-		v.checkLogDir(dirs)
+		v.checkLogDir()
+	}
+	if err := v.findLostPartitions(dirs); err != nil {
+		return nil, err
 	}
 	v.trackProgress(dirs, progress)
 	for _, dir := range dirs {
@@ -138,7 +142,7 @@ func (v *dirVerifier) trackProgress(dirs []string, progress Progress) {
 }
 
 // checkLogDir verifies the top-level files of the log directory.
-func (v *dirVerifier) checkLogDir(dirs []string) {
+func (v *dirVerifier) checkLogDir() {
 	props, err := logdir.ReadProperties(v.fsys, v.LogDir)
 	switch {
 	case err != nil:
@@ -170,8 +174,12 @@ func (v *dirVerifier) checkLogDir(dirs []string) {
 		return
 	}
 	v.listed = listed
-	if v.IsPartitionDir {
-		return
+}
+
+// findLostPartitions adds a finding for each partition of the manifest that is not among dirs.
+func (v *dirVerifier) findLostPartitions(dirs []string) error {
+	if v.IsPartitionDir || len(v.listed) == 0 {
+		return nil
 	}
 	present := make(map[string]bool)
 	for _, dir := range dirs {
@@ -179,9 +187,10 @@ func (v *dirVerifier) checkLogDir(dirs []string) {
 	}
 	entries, err := v.fsys.ReadDir(v.LogDir)
 	if err != nil {
-		return // listLogs has reported this error
+		return err
 	}
-	for tp, id := range listed {
+	for _, tp := range slices.SortedFunc(maps.Keys(v.listed), moldau.TopicPartition.Compare) {
+		id := v.listed[tp]
 		deleted := func(e fs.DirEntry) bool { // deleted, but a crash preceded the manifest update
 			if !logdir.IsDeletedDirOf(e.Name(), tp) {
 				return false
@@ -194,6 +203,7 @@ func (v *dirVerifier) checkLogDir(dirs []string) {
 				"listed in the manifest (topic id %v), but its directory is missing", id)
 		}
 	}
+	return nil
 }
 
 // readOffsets reads a checkpoint file. An empty file is valid only in an Apache Kafka directory,
