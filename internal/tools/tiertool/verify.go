@@ -209,8 +209,8 @@ func (v Verifier) handleFault(ctx context.Context, r *Report, l Log, s schema.Re
 		return
 	}
 	err := v.Repair(ctx, l.Topic, l.Partition.Index, s.Base)
-	if err == nil { // the broker has checked the object, but in its own store
-		_, err = v.Store.Stat(ctx, l.Partition.SegmentKey(s))
+	if err == nil { // the broker may be configured with another store than v.Store
+		err = v.checkSegment(ctx, l.Partition, s)
 	}
 	if err != nil {
 		problem.Message += "; it was not repaired: " + err.Error()

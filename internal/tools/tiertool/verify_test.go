@@ -4,7 +4,11 @@ import (
 	"context"
 	"testing"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/store/objectstore"
+	"github.com/moldau/moldau/internal/store/objectstore/memstore"
 	"github.com/moldau/moldau/internal/store/remote"
 )
 
@@ -37,5 +41,22 @@ func TestVerifyManifestProblems(t *testing.T) {
 		if err != nil || remedy != test.remedy || report.Unreferenced != test.unreferenced {
 			t.Errorf("%s manifest: got %+v, %v", name, report, err)
 		}
+	}
+}
+
+func TestObjectThatStaysCorruptIsNotRepaired(t *testing.T) {
+	l := Log{Topic: "t", Partition: remote.Partition{Topic: ident.TopicID{1}}}
+	s := schema.RemoteSegment{End: 10, Bytes: 100}
+	v := Verifier{
+		Store:  memstore.New(),
+		Repair: func(context.Context, string, int32, moldau.Offset) error { return nil },
+	}
+	if err := objectstore.PutBytes(t.Context(), v.Store, l.Partition.SegmentKey(s), []byte("corrupt")); err != nil {
+		t.Fatal(err)
+	}
+	var r Report
+	v.handleFault(t.Context(), &r, l, s, remote.ErrCorrupt)
+	if len(r.Repaired) != 0 || len(r.Problems) != 1 {
+		t.Errorf("got %+v, want one problem", r)
 	}
 }
