@@ -61,7 +61,7 @@ func (t *Topic) PlanRestore(configs map[string]string, now time.Time) (RestorePl
 		expiredBefore = moldau.Timestamp(now.UnixMilli() - ms)
 	}
 	for _, l := range t.logs() {
-		plan.addPartition(l, t.Partitions[l.Partition.Index].objects, expiredBefore)
+		plan.addPartition(l, &t.Partitions[l.Partition.Index], expiredBefore)
 	}
 	return plan, errors.Join(errs...)
 }
@@ -114,8 +114,8 @@ func (t *Topic) Omits(partition int, start moldau.Offset, segments []schema.Remo
 	})
 }
 
-// addPartition counts the segments of l. objects has the size of each of its objects in the bucket.
-func (plan *RestorePlan) addPartition(l Log, objects map[remote.Key]int64, expiredBefore moldau.Timestamp) {
+// addPartition counts the segments of l, and compares them with the objects of p.
+func (plan *RestorePlan) addPartition(l Log, p *Partition, expiredBefore moldau.Timestamp) {
 	var end moldau.Offset
 	expiring := true // retention deletes only a prefix of the log
 	for _, s := range l.Segments {
@@ -131,12 +131,13 @@ func (plan *RestorePlan) addPartition(l Log, objects map[remote.Key]int64, expir
 		if expiring {
 			plan.Expired++
 		}
-		if objects[segmentKey(l.Partition, s)] != remote.ObjectBytes(s) {
+		if p.objects[segmentKey(l.Partition, s)] != remote.ObjectBytes(s) {
 			plan.Missing++
 		}
 	}
-	for k := range objects {
-		if k.Base >= end {
+	for k := range p.objects {
+		awaitsDeletion := p.Manifest != nil && k.End <= p.Manifest.Start
+		if k.Base >= end && !awaitsDeletion {
 			plan.Uncommitted++
 		}
 	}

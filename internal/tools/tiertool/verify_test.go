@@ -3,6 +3,7 @@ package tiertool
 import (
 	"context"
 	"testing"
+	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/ident"
@@ -58,5 +59,17 @@ func TestObjectThatStaysCorruptIsNotRepaired(t *testing.T) {
 	v.handleFault(t.Context(), &r, l, s, remote.ErrCorrupt)
 	if len(r.Repaired) != 0 || len(r.Problems) != 1 {
 		t.Errorf("got %+v, want one problem", r)
+	}
+}
+
+func TestExpiredObjectsAreNotUncommitted(t *testing.T) {
+	keys := remote.Partition{Topic: ident.TopicID{1}}
+	p := Partition{Manifest: &remote.Manifest{}}
+	p.Manifest.Start = 10
+	p.add(remote.Key{Partition: keys, End: 10}, 100)
+	p.add(remote.Key{Partition: keys, Base: 10, End: 20}, 100)
+	topic := Topic{ID: keys.Topic, Partitions: []Partition{p}}
+	if plan, err := topic.PlanRestore(nil /* configs */, time.Now()); err != nil || plan.Uncommitted != 1 {
+		t.Errorf("got %d uncommitted objects, want 1: %v", plan.Uncommitted, err)
 	}
 }
