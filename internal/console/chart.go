@@ -199,7 +199,10 @@ func timeTicks(from, to time.Time, width int, zone *time.Location) []chartdraw.T
 	ticks := []chartdraw.Tick{{Value: float64(from.UnixMilli())}}
 	// The first 30 pixels get no label, because one at the edge would shift the plot.
 	margin := to.Sub(from) * 30 / time.Duration(width)
-	for t := from.Add(margin).Truncate(step).Add(step); t.Before(to); t = t.Add(step) {
+	_, offsetSeconds := from.In(zone).Zone()
+	offset := time.Duration(offsetSeconds) * time.Second // Truncate rounds in UTC
+	first := from.Add(margin + offset).Truncate(step).Add(step - offset)
+	for t := first; t.Before(to); t = t.Add(step) {
 		ticks = append(ticks, chartdraw.Tick{Value: float64(t.UnixMilli()), Label: t.In(zone).Format(layout)})
 	}
 	return append(ticks, chartdraw.Tick{Value: float64(to.UnixMilli())})

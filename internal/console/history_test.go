@@ -148,3 +148,11 @@ func TestLagRankings(t *testing.T) {
 		t.Errorf("the lags are %d and %d", *lags["a"], *lags["b"])
 	}
 }
+
+func TestTimeTicksAreRoundInTheirZone(t *testing.T) {
+	from := time.Unix(0, 0)
+	india := time.FixedZone("", (5*60+30)*60)
+	if ticks := timeTicks(from, from.Add(2*time.Hour), 240 /* width */, india); ticks[1].Label != "06:00" {
+		t.Errorf("the first label is %s, want 06:00", ticks[1].Label)
+	}
+}
