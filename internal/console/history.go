@@ -146,8 +146,10 @@ func measure(before, after admin.Activity, seconds float64) map[seriesKey]float6
 	values := map[seriesKey]float64{}
 	add := func(m metric, name string, value float64) {
 		if value > 0 { // a reset offset or a shrunken log must not give a negative rate
-			values[seriesKey{m, name}] += value
 			values[totalOf(m)] += value
+		}
+		if value > 0 && name != "" { // a group may have the empty name, which is the key of the total
+			values[seriesKey{m, name}] += value
 		}
 	}
 	addRate := func(m metric, topic string, partition int32, before, after admin.Offsets) {

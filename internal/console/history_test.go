@@ -156,3 +156,11 @@ func TestTimeTicksAreRoundInTheirZone(t *testing.T) {
 		t.Errorf("the first label is %s, want 06:00", ticks[1].Label)
 	}
 }
+
+func TestLagOfUnnamedGroupCountsOnce(t *testing.T) {
+	a := activity(100, 30)
+	a.Committed = map[string]admin.Offsets{"": a.Committed["g"]}
+	if got := measure(a, a, 1 /* seconds */)[totalOf(lag)]; got != 70 {
+		t.Errorf("the total lag is %v, want 70", got)
+	}
+}
