@@ -79,6 +79,10 @@ func (c *Console) produce(ctx context.Context, s *session, req newRecord) (any, 
 }
 
 func (c *Console) buildRecord(ctx context.Context, s *session, req newRecord) (*kgo.Record, error) {
+	usesOriginal := req.Key.Format == "original" || req.Value.Format == "original"
+	if usesOriginal && req.Original == nil { // a null value would be a tombstone
+		return nil, invalidf(`the format "original" needs a record to resend`)
+	}
 	release, err := acquire(ctx, c.scans, s.user) // both reading and encoding can take much memory
 	if err != nil {
 		return nil, err

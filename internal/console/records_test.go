@@ -98,3 +98,9 @@ func TestLargeRecords(t *testing.T) {
 		}
 	}
 }
+
+func TestOriginalFormatNeedsARecord(t *testing.T) {
+	b := startBroker(t)
+	b.post("topic/create", newTopic{Name: "t", Partitions: 1}, nil)
+	b.expect(400, "POST /api/topic/produce", `{"name":"t","value":{"format":"original"}}`)
+}
