@@ -136,6 +136,11 @@ func (c *Console) readRecords(ctx context.Context, s *session, q recordQuery) (a
 	}
 	page.Records = result.Matches
 	page.Remaining = result.Remaining
+	for partition, r := range q.Remaining {
+		if _, wasRead := scan.Ranges[partition]; !wasRead { // it may have a leader again for the next page
+			page.Remaining[partition] = r
+		}
+	}
 	page.Scanned = result.Scanned
 	page.Undecoded = viewer.undecoded.Load()
 	return page, nil

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/admin"
 )
 
 func (b *browser) produce(records ...*kgo.Record) {
@@ -103,4 +105,17 @@ func TestOriginalFormatNeedsARecord(t *testing.T) {
 	b := startBroker(t)
 	b.post("topic/create", newTopic{Name: "t", Partitions: 1}, nil)
 	b.expect(400, "POST /api/topic/produce", `{"name":"t","value":{"format":"original"}}`)
+}
+
+// A page leaves out a partition without a leader in the same way as one that is not selected.
+func TestUnreadPartitionKeepsItsRange(t *testing.T) {
+	b := startBroker(t)
+	b.post("topic/create", newTopic{Name: "t", Partitions: 2}, nil)
+	remaining := map[int32]admin.OffsetRange{1: {Start: 3, End: 9}}
+	q := recordQuery{Name: "t", Partition: new(int32(0)), From: "start", Remaining: remaining}
+	var page recordPage
+	b.post("topic/records", q, &page)
+	if !maps.Equal(page.Remaining, remaining) {
+		t.Errorf("the ranges %v remain, want %v", page.Remaining, remaining)
+	}
 }
