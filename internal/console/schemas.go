@@ -60,8 +60,15 @@ func (c *Console) connectRegistry(s *session, l *login) (err error) {
 	return nil
 }
 
-var errNoSubjects = statusError{http.StatusNotFound,
-	errors.New("this broker serves no schema registry; enable it with moldau.schema.registry.listener")}
+// noSubjectsError says why s.subjects is nil.
+func (s *session) noSubjectsError() error {
+	reason := "this broker serves no schema registry; enable it with moldau.schema.registry.listener"
+	if s.schemas != nil {
+		reason = "the console does not browse the registry of moldau.console.schema.registry.url, " +
+			"because that would not check your permissions"
+	}
+	return statusError{http.StatusNotFound, errors.New(reason)}
+}
 
 // registryError passes the HTTP status of a registry's error on to the browser. The exception is
 // 401, which the browser would take for the end of its own login.
@@ -86,7 +93,7 @@ const describedSubjectsMax = 2000
 
 func (c *Console) listSubjects(s *session, r *http.Request) (any, error) {
 	if s.subjects == nil {
-		return nil, errNoSubjects
+		return nil, s.noSubjectsError()
 	}
 	// Fetching all schemas is costly, so it counts against the limit of concurrent scans.
 	release, err := acquire(r.Context(), c.scans, s.user)
@@ -142,7 +149,7 @@ func (v *schemaVersion) withReferences() string {
 // another one to compare it with.
 func describeSubject(s *session, r *http.Request) (any, error) {
 	if s.subjects == nil {
-		return nil, errNoSubjects
+		return nil, s.noSubjectsError()
 	}
 	ctx := r.Context()
 	page := subjectPage{Name: r.FormValue("name")}
@@ -226,7 +233,7 @@ type newSchema struct {
 
 func registerSchema(ctx context.Context, s *session, req newSchema) (any, error) {
 	if s.subjects == nil {
-		return nil, errNoSubjects
+		return nil, s.noSubjectsError()
 	}
 	schema := sr.Schema{Schema: req.Text, Type: req.Type, References: req.References}
 	const chosenByRegistry = -1 // the ID and the version
@@ -244,7 +251,7 @@ type compatibilityChange struct {
 
 func setCompatibility(ctx context.Context, s *session, req compatibilityChange) (any, error) {
 	if s.subjects == nil {
-		return nil, errNoSubjects
+		return nil, s.noSubjectsError()
 	}
 	if req.Name == "" { // the request would change the default of the registry
 		return nil, invalidf("the subject must not be empty")
@@ -256,7 +263,7 @@ func setCompatibility(ctx context.Context, s *session, req compatibilityChange) 
 // deleteSubject deletes softly, so that existing records can still be decoded.
 func deleteSubject(ctx context.Context, s *session, req named) (any, error) {
 	if s.subjects == nil {
-		return nil, errNoSubjects
+		return nil, s.noSubjectsError()
 	}
 	_, err := s.subjects.DeleteSubject(ctx, req.Name, sr.SoftDelete)
 	return nil, registryError(err)

@@ -72,3 +72,15 @@ func TestFiltersCountUndecodedRecords(t *testing.T) {
 		}
 	}
 }
+
+func TestExternalRegistryIsNotBrowsedAfterALogin(t *testing.T) {
+	b := startBroker(t, "listeners=PLAINTEXT://127.0.0.1:0,CLIENT://127.0.0.1:0", authorizer,
+		"super.users=User:ANONYMOUS", "moldau.console.schema.registry.url=http://127.0.0.1:1",
+		"listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CLIENT:SASL_PLAINTEXT", "sasl.enabled.mechanisms=PLAIN",
+		"listener.name.client.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule "+
+			`required user_guest="g";`)
+	b.expect(200, "POST /api/login", `{"mechanism":"PLAIN","username":"guest","password":"g"}`)
+	if text, _ := b.expect(404, "GET /api/schemas", ""); !strings.Contains(text, "your permissions") {
+		t.Errorf("the reason is %s", text)
+	}
+}
