@@ -75,7 +75,9 @@ func (e *apiError) status() int {
 // within names the part of the request that an error concerns.
 func within(part string, err error) *apiError {
 	e := toAPIError(err)
-	return errorf(e.Code, "%s: %s", part, e.Message)
+	named := errorf(e.Code, "%s: %s", part, e.Message)
+	named.retryAfter = e.retryAfter
+	return named
 }
 
 // toAPIError converts the error of a Kafka client. It reports an unknown error as unavailable,
