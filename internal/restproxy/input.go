@@ -72,9 +72,13 @@ func parseInteger(text string, bits int) (int64, error) {
 	}
 	// Exact parsing is slow for a huge exponent. Such a number overflows a float64 or rounds to 0,
 	// so it is handled first.
-	switch rounded, floatErr := strconv.ParseFloat(text, 64); {
+	rounded, floatErr := strconv.ParseFloat(text, 64)
+	mantissa, _, _ := strings.Cut(strings.ToLower(text), "e")
+	switch {
 	case floatErr != nil:
 		return 0, floatErr
+	case rounded == 0 && strings.ContainsAny(mantissa, "123456789"): // a tiny fraction
+		return 0, err
 	case rounded == 0:
 		return 0, nil
 	}
