@@ -44,7 +44,9 @@ const FormatHelp = "auto, raw, text, json, base64, hex, int16, int32, int64, flo
 func ParseFormat(name string) (Format, error) {
 	_, inner, _ := Format(name).cutWindow()
 	plain := []Format{"", Auto, Raw, Text, JSON, Base64, Hex, Int16, Int32, Int64, Float32, Float64, UUID}
-	if !slices.Contains(plain, inner) && !inner.HasSchema() {
+	_, _, isNested := inner.cutWindow()
+	isKnown := slices.Contains(plain, inner) || inner.HasSchema()
+	if isNested || !isKnown {
 		return "", fmt.Errorf("unknown format %q; use %s", name, FormatHelp)
 	}
 	return Format(name), nil
