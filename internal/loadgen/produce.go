@@ -64,8 +64,7 @@ func (c Cluster) Produce(ctx context.Context, s ProduceSpec) (*Report, error) {
 		if s.Rate > 0 {
 			// The clients share the rate, and their schedules are staggered evenly over one
 			// interval.
-			p.pacer.interval = time.Duration(
-				float64(len(all)*s.Batch.Records*p.perRequest) / s.Rate * float64(time.Second))
+			p.pacer.interval = p.intervalFor(s.Rate / float64(len(all)))
 			p.pacer.start = p.pacer.start.Add(p.pacer.interval * time.Duration(i) / time.Duration(len(all)))
 		}
 		p.started = &started
@@ -124,6 +123,17 @@ func newProducer(conn *Conn, s ProduceSpec, partitions []int32, firstFrame int) 
 		return p, p.initProducerID()
 	}
 	return p, nil
+}
+
+// intervalFor returns the time between requests at which p sends rate records per second. The last
+// frame may have fewer batches than the others.
+func (p *producer) intervalFor(rate float64) time.Duration {
+	records := 0
+	for _, f := range p.frames {
+		records += len(f.partitions) * p.spec.Batch.Records
+	}
+	recordsPerRequest := float64(records) / float64(len(p.frames))
+	return time.Duration(recordsPerRequest / rate * float64(time.Second))
 }
 
 // initProducerID obtains a producer ID. It retries for ten seconds, because a new broker rejects
