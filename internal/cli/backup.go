@@ -371,7 +371,7 @@ BACKUP defaults to the most recent one. The exit code is 1 if a problem is found
 	}
 	return withRepository(cmd, func(cmd *cobra.Command, repo backup.Repository, args []string) error {
 		// Newest returns the manifest of the named backup, or of the most recent one.
-		m, err := backup.Newest(cmd.Context(), repo, backupIDArg(args))
+		m, err := backup.ReadManifestOrNewest(cmd.Context(), repo, backupIDArg(args))
 		if err != nil {
 			return err
 		}
@@ -463,7 +463,7 @@ it upload and delete objects, start it and run 'moldau tier take-ownership'.`,
 		if o.To == "" {
 			return usagef("--to is required: the directory to create, for use as log.dirs of 'moldau serve'")
 		}
-		m, err := backup.Newest(cmd.Context(), repo, backupIDArg(args))
+		m, err := backup.ReadManifestOrNewest(cmd.Context(), repo, backupIDArg(args))
 		if err != nil {
 			return err
 		}

@@ -5,6 +5,8 @@ import (
 	"time"
 )
 
+// listConnectors returns the status of Moldau's PostgreSQL connectors. One whose last report is too
+// old counts as down.
 func listConnectors(s *session, r *http.Request) (any, error) {
 	return s.admin.ListConnectors(r.Context(), time.Now())
 }

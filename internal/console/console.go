@@ -15,6 +15,7 @@ import (
 	"embed"
 	"io/fs"
 	"net/http"
+	"path"
 	"strings"
 	"sync"
 
@@ -35,9 +36,11 @@ type Options struct {
 	// Advertised is the host:port under which the broker advertises Config.Listener, and Local the one
 	// at which this process reaches it. They differ behind a port mapping.
 	Advertised, Local string
-	Bootstrap         string                    // the host:port to suggest to clients
-	Mechanisms        []string                  // of SASL; empty if the listener needs no login
-	TLS               func() *tlsconfig.Context // without a certificate; nil if the listener has no TLS
+	Bootstrap         string   // the host:port to suggest to clients
+	Mechanisms        []string // of SASL; empty if the listener needs no login
+	// TLS returns the settings with which the console connects to the brokers. They lack the node's
+	// certificate, so that no user gets its identity. TLS is nil if the listener has no TLS.
+	TLS func() *tlsconfig.Context
 	// CheckLogin verifies the credentials that a browser at the IP address host has sent. It returns the
 	// user's name, or "" if they are not valid. An error means that they could not be checked.
 	CheckLogin func(ctx context.Context, host string, c saslclient.Config) (user string, err error)
@@ -117,8 +120,12 @@ func serveAsset(w http.ResponseWriter, r *http.Request, name string) {
 		http.NotFound(w, r)
 		return
 	}
-	_, extension, _ := strings.Cut(name, ".")
-	types := map[string]string{"html": "text/html", "css": "text/css", "js": "text/javascript", "svg": "image/svg+xml"}
-	w.Header().Set("Content-Type", types[extension]+"; charset=utf-8")
+	types := map[string]string{ // the assets have no other extensions
+		".html": "text/html",
+		".css":  "text/css",
+		".js":   "text/javascript",
+		".svg":  "image/svg+xml",
+	}
+	w.Header().Set("Content-Type", types[path.Ext(name)]+"; charset=utf-8")
 	_, _ = w.Write(content) // fails only if the client has disconnected
 }

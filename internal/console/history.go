@@ -211,7 +211,7 @@ func (h *history) latest(ctx context.Context) snapshot {
 	return snapshot{h.mu.latest, h.mu.values}
 }
 
-// value returns nil if the value is unknown.
+// value returns the value for a topic or a group, or nil if it is unknown. m must not be by broker.
 func (s snapshot) value(m metric, name string) *float64 {
 	v := s.values[seriesKey{m, name}]
 	if s.values == nil || math.IsNaN(v) || math.IsNaN(s.values[totalOf(m)]) {

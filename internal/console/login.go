@@ -72,7 +72,8 @@ func (c *Console) checkAvailable() error {
 	return nil
 }
 
-// loginOf returns the login of a request, which may have ended by the time that it returns.
+// loginOf returns the login of a request. That may have ended, even by the check of its credentials
+// here, so the caller must look for it in c.mu.logins before it acts for the user.
 func (c *Console) loginOf(r *http.Request) (*login, error) {
 	if err := c.checkAvailable(); err != nil {
 		return nil, err

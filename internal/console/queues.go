@@ -109,7 +109,7 @@ func (c *Console) redrive(ctx context.Context, s *session, q redriveQuery) (any,
 		DryRun:        q.DryRun,
 		Patience:      2 * time.Second, // with a queue that has no room for more
 		ReadBudget:    redriveReadBudget,
-		BoundedMemory: true,
+		BoundedMemory: true, // stops at a record that is too large to republish from within the broker
 	})
 	if errors.Is(err, context.DeadlineExceeded) && result.Read > 0 {
 		err = nil // Remaining says how far it has come

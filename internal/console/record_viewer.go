@@ -130,8 +130,8 @@ func (v *recordViewer) applyExpressions(ctx context.Context, r recordjson.Record
 		return true, nil
 	}
 	size := len(r.Key.JSON) + len(r.Value.JSON)
-	// The record is too large to evaluate, or the limits have left it undecoded. It may match, so
-	// it is shown, and marked as unchecked.
+	// The record is too large to evaluate or to decode, or its schema was not looked up because too
+	// many lookups have failed. It may match, so it is shown, and marked as unchecked.
 	if size > fullBytes || r.ExceedsLimits() {
 		out.Unchecked = !v.filter.IsEmpty()
 		return true, nil
@@ -178,7 +178,9 @@ func (v *recordViewer) show(r recordjson.Record, out *record) error {
 		key := show(recordjson.Detect([]byte(h.Key)), headerLimit)
 		out.Headers = append(out.Headers, header{key.Text, show(recordjson.Detect(h.Value), headerLimit)})
 	}
-	if out.Truncated { // the line of JSON holds the whole record
+	// out.Line is the whole record as one line of JSON, which is too large to send for a truncated
+	// one.
+	if out.Truncated {
 		return nil
 	}
 	line, err := r.AppendLine(nil)

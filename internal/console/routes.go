@@ -97,11 +97,12 @@ func (c *Console) sessionRoutes() map[string]func(*session, *http.Request) (any,
 
 		"GET /api/groups":         listGroups,
 		"GET /api/group":          describeGroup,
-		"GET /api/group/journal":  describeJournal,
+		"GET /api/group/journal":  describeJournal, // its past rebalances
 		"POST /api/group/preview": withBody(previewReset),
 		"POST /api/group/reset":   withBody(resetOffsets),
 		"POST /api/group/delete":  withBody(deleteGroup),
 
+		// A queue is a share group. A redrive makes its dead letters deliverable again.
 		"GET /api/queues":         c.listQueues,
 		"GET /api/queue":          c.describeQueue,
 		"POST /api/queue/redrive": withBody(c.redrive),
@@ -130,7 +131,8 @@ const (
 	bodyBytesMax   = 4 << 20
 )
 
-// apiHandler returns a value, which is sent as JSON unless it is an svg.
+// apiHandler returns a value, which is sent as JSON unless it is an svg. JSON must be able to
+// encode it, so an unknown number is a nil pointer and not NaN.
 type apiHandler func(http.ResponseWriter, *http.Request) (any, error)
 
 func (handle apiHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {

@@ -113,6 +113,8 @@ func (c *Console) startSessionLocked(l *login) (_ *session, err error) {
 			case <-time.After(s.history.sample(ctx, s.admin)): // sample returns the time until the next one
 			}
 		}
+		// No request can be added any more: ctx ends only under c.mu, as the session leaves its
+		// login.
 		s.requests.Wait()
 		s.kafka.Close()
 	})
@@ -138,7 +140,7 @@ func (c *Console) describeSession(_ http.ResponseWriter, r *http.Request) (any, 
 	}
 	defer s.requests.Done()
 	return map[string]any{
-		"loggedIn":     c.requiresLogin(),
+		"loggedIn":     c.requiresLogin(), // otherwise the session is the anonymous one
 		"user":         s.user,
 		"clusterId":    c.opt.ClusterID,
 		"nodeId":       c.opt.NodeID,

@@ -153,7 +153,12 @@ func alterTopicConfig(ctx context.Context, s *session, req configChange) (any, e
 	return nil, err
 }
 
-func addPartitions(ctx context.Context, s *session, req newTopic) (any, error) {
+type partitionCount struct {
+	Name       string
+	Partitions int32 // the new total
+}
+
+func addPartitions(ctx context.Context, s *session, req partitionCount) (any, error) {
 	responses, err := s.kadm.UpdatePartitions(ctx, int(req.Partitions), req.Name)
 	if err == nil {
 		s.admin.AwaitPropagation(ctx)
@@ -200,6 +205,7 @@ func checkMinISR(ctx context.Context, s *session, req replicaChange) error {
 	if err != nil {
 		return err
 	}
+	// DescribeConfigs fails if a key is missing, and min.insync.replicas is never null.
 	minISR, err := strconv.Atoi(*configs[0].Value)
 	if err == nil && len(req.Replicas) < minISR {
 		return invalidf("topic %s has min.insync.replicas=%d; keep that many replicas, or lower it first",
@@ -208,7 +214,7 @@ func checkMinISR(ctx context.Context, s *session, req replicaChange) error {
 	return err
 }
 
-// trimTopic deletes all records of a topic.
+// trimTopic deletes all records of a topic. PlanTrim refuses internal topics.
 func trimTopic(ctx context.Context, s *session, req named) (any, error) {
 	plan, err := s.admin.PlanTrim(ctx, req.Name, nil /* all partitions */, admin.Position{Kind: admin.PositionEnd})
 	if err != nil {

@@ -110,7 +110,8 @@ func (d *Decoder) detectUnwindowed(ctx context.Context, c serde.Context, b []byt
 	}
 	a := allowance{failuresMax: d.FailedLookupsMax}
 	// Data of this size may be an integer that only looks like a schema ID, so its failed lookups
-	// have a separate limit.
+	// have a separate limit. Keys and values each have one, so that integer keys cannot use up the
+	// lookups for values of eight bytes.
 	if len(b) == Int64.fixedBytes() {
 		a = allowance{failuresMax: integerLookupsMax, isForIntegers: true, isForKeys: c.Key}
 	}

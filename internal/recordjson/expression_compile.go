@@ -30,7 +30,8 @@ const (
 
 // compileExpression compiles the part of jq that tests a value without building large ones, so that a
 // broker can run the expressions of its users: paths, constants, operators, conditionals and some
-// functions.
+// functions. Generators such as ".." and "," can still take long, so each evaluation is also
+// interrupted after evaluationTimeMax.
 //
 // Comparisons differ from jq, which orders values by their type first. There, a missing field is less
 // than every number, and a 64-bit integer of Protobuf, which is a string in JSON, is greater.

@@ -40,7 +40,9 @@ const FormatHelp = "auto, raw, text, json, base64, hex, int16, int32, int64, flo
 	"optionally after window:, session: or window-store:"
 
 // ParseFormat checks the name of a format. That of a windowed key has the format of the inner key
-// after a colon, such as "window:text". The default for the inner key is Auto.
+// after a colon, such as "window:text". The default for the inner key is Auto. The prefix says what
+// follows the inner key: the start of the window (window), its end and start (session), or its
+// start and a sequence number (window-store).
 func ParseFormat(name string) (Format, error) {
 	_, inner, _ := Format(name).cutWindow()
 	plain := []Format{"", Auto, Raw, Text, JSON, Base64, Hex, Int16, Int32, Int64, Float32, Float64, UUID}
@@ -64,7 +66,7 @@ func (f Format) isAuto() bool { return f == "" || f == Auto }
 func (f Format) cutWindow() (layout windowLayout, inner Format, isWindowed bool) {
 	prefix, rest, _ := strings.Cut(string(f), ":")
 	layout = windowLayout(prefix)
-	if layout.suffixBytes() == 0 {
+	if !layout.isKnown() {
 		return "", f, false
 	}
 	return layout, Format(rest), true

@@ -26,7 +26,7 @@ func decodePlain(format Format, b []byte) Field {
 	switch format {
 	case Raw:
 		return rawField(b)
-	case Base64:
+	case Base64: // as for Text, the JSON form is made from f.Bytes only when it is needed
 	case Text:
 		if !utf8.Valid(b) {
 			err = errNotUTF8

@@ -52,8 +52,9 @@ type lookupKey struct {
 	id    string
 }
 
-// allowance is a limit on failed lookups. Large integers look as if they had schema IDs, so they have their
-// own. Otherwise they would use up the lookups of other data, and integer keys those of their values.
+// allowance is a limit on failed lookups. A big-endian int64 below 2⁵⁶ starts with the magic byte
+// 0, and its next four bytes pass for a schema ID. Such data has its own allowance. Otherwise it
+// would use up the lookups of other data, and integer keys those of their values.
 type allowance struct {
 	failuresMax              int // 0 means no limit
 	isForIntegers, isForKeys bool

@@ -23,6 +23,8 @@ const (
 	storedWindow  windowLayout = "window-store" // the start and a sequence number of four bytes, as in changelogs
 )
 
+func (l windowLayout) isKnown() bool { return l.suffixBytes() > 0 }
+
 // suffixBytes returns 0 for an unknown layout.
 func (l windowLayout) suffixBytes() int {
 	switch l {

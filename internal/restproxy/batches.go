@@ -76,7 +76,7 @@ type batchQueue struct {
 func (p *producer) write(ctx context.Context, records []outgoing) error {
 	// The request needs memory for the records and for their batches, and keeps what it has
 	// reserved for its body.
-	if err := p.rq.reserve(max(p.rq.reserved, 2*p.bytes)); err != nil {
+	if err := p.rq.reserveTotal(max(p.rq.reserved, 2*p.bytes)); err != nil {
 		return err
 	}
 	queues, err := p.newQueues(ctx, records)

@@ -104,8 +104,10 @@ func (rq *request) listOffsets() error {
 	return nil
 }
 
-// commitBytesMax admits any response to a read, which a client may post as it is. JSON takes up to
-// six bytes for each byte of its last record, and the seventh part is for the other records.
+// commitBytesMax admits any response to a read, which a client may post as it is. A read stops
+// adding records once it has pageBytesMax of JSON, so only the last record can take it beyond that.
+// That record takes up to six bytes of JSON for each of its bytes, and the seventh part covers
+// pageBytesMax.
 const commitBytesMax = 7 * admin.RecordBytesMax
 
 // commitRequest has all members of the response to a read, so that this can be posted as it is.
@@ -133,7 +135,7 @@ func (rq *request) readCommitRequest() (req commitRequest, err error) {
 			body = slices.Concat(body[:start], []byte("0"), body[end:])
 		}
 		// The request reserves memory for the text and for the copies that decoding makes.
-		if err := rq.reserve(bodyCopies * kept); err != nil {
+		if err := rq.reserveTotal(bodyCopies * kept); err != nil {
 			return err
 		}
 		return unmarshal(body, &req)

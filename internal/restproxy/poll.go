@@ -47,7 +47,7 @@ func (tp topicPartition) failure(code int16) error {
 
 // A poller reads from partitions with several leaders.
 type poller interface {
-	// sources returns the partitions with their current leaders.
+	// sources returns the partitions with their current leaders: at least one, or an error.
 	sources(ctx context.Context) ([]topicPartition, error)
 	// fetch asks the common leader of the sources, and reports whether the request has something to respond with.
 	fetch(ctx context.Context, sources []topicPartition, wait time.Duration) (bool, error)

@@ -199,7 +199,7 @@ func (p *producer) build(ctx context.Context, d draft) (r outgoing, err error) {
 			return r, err
 		}
 		// The reservation only grows, because the body is still in memory.
-		if err := p.rq.reserve(max(p.rq.reserved, p.bytes)); err != nil {
+		if err := p.rq.reserveTotal(max(p.rq.reserved, p.bytes)); err != nil {
 			return r, err
 		}
 		p.rq.withoutCPU(ctx, func() {}) // yield to the requests that wait

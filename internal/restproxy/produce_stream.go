@@ -74,7 +74,8 @@ func (rq *request) produceStream() error {
 		case err == io.EOF:
 			return nil
 		case err != nil:
-			_ = rq.send(append(appendJSON(nil, rq.explain(err)), "\r\n"...)) // the client has gone
+			line := append(appendJSON(nil, rq.explain(err)), "\r\n"...)
+			_ = rq.send(line) // an error means that the client has gone
 			return nil
 		}
 		if rq.send(lines) != nil {
@@ -99,16 +100,15 @@ func (rq *request) produceArrived(s *recordStream, isFirst bool) (lines []byte, 
 	if err := cmp.Or(rq.checkLogin(), rq.authorizeWrite()); err != nil {
 		return nil, nil, err
 	}
-	// reserve sets the request's share of the proxy's memory: here the text, its values and their
-	// batches.
-	if err := rq.reserve(bodyCopies * size); err != nil {
+	// The memory is for the text, its values and their batches.
+	if err := rq.reserveTotal(bodyCopies * size); err != nil {
 		return nil, nil, err
 	}
 	lines, failure, err = rq.produceEntries(entries)
 	if err == nil {
 		// Only the response remains in memory, which is usually less. If it is more and that is
 		// refused, the old reservation stays, because the records are already written.
-		_ = rq.reserve(len(lines))
+		_ = rq.reserveTotal(len(lines))
 	}
 	return lines, failure, err
 }
@@ -118,7 +118,8 @@ type recordStream struct {
 	rq      *request
 	reading sync.WaitGroup
 	// The reader runs beside the request, so it reserves memory in the name of two empty requests:
-	// one for the decoder's buffer, and one for the values in mu.entries.
+	// one for the decoder's buffer, and one for the values in mu.entries. Their reservations are
+	// guarded by the lock of the proxy's limits.
 	bufferMemory, queueMemory *request
 
 	decoder *jsontext.Decoder
@@ -209,7 +210,7 @@ func (s *recordStream) Read(b []byte) (n int, err error) {
 		}
 	}
 	s.largest = max(s.largest, buffered)
-	if err := s.bufferMemory.reserve(bodyCopies * s.largest); err != nil {
+	if err := s.bufferMemory.reserveTotal(bodyCopies * s.largest); err != nil {
 		return 0, err
 	}
 	if len(s.unread) > 0 {
@@ -227,7 +228,7 @@ func (s *recordStream) add(text jsontext.Value) error {
 	s.mu.Lock()
 	queued := s.mu.bytes
 	s.mu.Unlock()
-	if err := s.queueMemory.reserve(queued + len(text) + recordOverhead); err != nil {
+	if err := s.queueMemory.reserveTotal(queued + len(text) + recordOverhead); err != nil {
 		return err
 	}
 	s.mu.Lock()
@@ -243,6 +244,8 @@ func (s *recordStream) add(text jsontext.Value) error {
 
 // take waits for values, and returns them with their size. After the last one it returns io.EOF.
 func (s *recordStream) take() (entries []v3Entry, size int, err error) {
+	// The caller reserves the memory of the values from here on. This may also free what add has
+	// just reserved for the next value, which is then not counted until the following add or take.
 	defer s.queueMemory.freeMemory()
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -91,7 +91,7 @@ func (rq *request) produceV3() error {
 		return err
 	}
 	rq.writeHeader(rq.statusAfter(failure), mediaJSON)
-	_, _ = rq.w.Write(lines) // the client has gone
+	_, _ = rq.w.Write(lines) // an error means that the client has gone
 	return nil
 }
 

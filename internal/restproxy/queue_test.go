@@ -89,9 +89,9 @@ func TestLackOfMemorySpendsNoDelivery(t *testing.T) {
 	value := strings.Repeat("x", 2*receiveBytes)
 	c.produce("q", 0, value)
 	other := &request{proxy: c.proxy, login: login{user: tlsconfig.Anonymous}}
-	must(t, other.reserve(memoryMax))
+	must(t, other.reserveTotal(memoryMax))
 	c.expect(503, "POST /queues/q/receive?wait_ms=0", "", "memory")
-	must(t, other.reserve(memoryMax-receiveBytes))
+	must(t, other.reserveTotal(memoryMax-receiveBytes))
 	c.expectDelivery(value, 1)
 }
 

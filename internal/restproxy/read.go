@@ -162,7 +162,7 @@ func (r *reader) next(wait time.Duration) ([]byte, error) {
 	body = appendJSON(body, r.position.format(r.tag))
 	body = append(body, `,"offsets":`...)
 	body = appendJSON(body, r.position.offsets(r.name))
-	if err := r.rq.reserve(len(body)); err != nil {
+	if err := r.rq.reserveTotal(len(body)); err != nil {
 		return nil, err
 	}
 	r.rq.proxy.consumed.Add(int64(r.page.count))
@@ -187,7 +187,7 @@ func (r *reader) stream() error {
 		body, err = r.next(keepAliveInterval)
 	}
 	event := appendJSON([]byte("event: failure\ndata: "), r.rq.explain(err))
-	_ = r.rq.send(append(event, "\n\n"...)) // the client has gone
+	_ = r.rq.send(append(event, "\n\n"...)) // an error means that the client has gone
 	return nil
 }
 
@@ -253,8 +253,10 @@ func (r *reader) fetch(ctx context.Context, sources []topicPartition, wait time.
 	for _, t := range resp.Topics {
 		for i := range t.Partitions {
 			err := r.collect(ctx, topicPartition{sources[0].topic, t.Partitions[i].Partition}, &t.Partitions[i])
+			// An error that no retry cures fails the request, whose client keeps its old position.
+			// Any other is reported only if there are no records, so a busy partition can hide it.
 			if err != nil && toAPIError(err).Code != codeUnavailable {
-				return false, err // the records of busy partitions would hide it for ever
+				return false, err
 			}
 			if err != nil {
 				failure = err
@@ -298,7 +300,7 @@ func (r *reader) collect(ctx context.Context, s topicPartition, p *kmsg.FetchRes
 		if err != nil || !isPaused {
 			return err
 		}
-		if err := r.rq.reserve(len(r.page.text)); err != nil {
+		if err := r.rq.reserveTotal(len(r.page.text)); err != nil {
 			return err
 		}
 	}

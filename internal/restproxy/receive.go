@@ -23,7 +23,8 @@ const (
 	receiveRecordsMax = 500
 	// receiveWaitMin gives a leader time to load the state of a queue that has been idle.
 	receiveWaitMin = 250 * time.Millisecond
-	// receiveBytes is reserved before a request locks records. Long polls hold it, so it is less than a page.
+	// receiveBytes is the memory that a request reserves before it locks records. Long polls hold
+	// it, so it is less than a fetch can return. deliver reserves what the records need.
 	receiveBytes = 256 << 10
 	// recordLimitMode makes a ShareFetch lock no more records than it asks for (KIP-1206).
 	recordLimitMode = 1
@@ -132,7 +133,7 @@ func (r *receiver) sources(ctx context.Context) (sources []topicPartition, err e
 // fetch implements poller. If ctx ends during the wait, the connection closes and the leader locks nothing.
 func (r *receiver) fetch(ctx context.Context, sources []topicPartition, wait time.Duration) (bool, error) {
 	r.rq.freeMemory() // so that each fetch checks the limit
-	if err := r.rq.reserve(receiveBytes); err != nil {
+	if err := r.rq.reserveTotal(receiveBytes); err != nil {
 		return false, err
 	}
 	req := kmsg.NewPtrShareFetchRequest()
@@ -251,7 +252,9 @@ func (r *receiver) deliver(ctx context.Context) error {
 			hasBegun = true
 		}
 		if err != nil {
-			_ = r.rq.send([]byte("]}\n")) // the other records return to the queue when their locks expire
+			// The status is sent, and the client can work on the records that it has. The others
+			// return to the queue when their locks expire.
+			_ = r.rq.send([]byte("]}\n"))
 			return nil
 		}
 		if len(r.locked) == 0 {
@@ -265,7 +268,7 @@ func (r *receiver) deliver(ctx context.Context) error {
 	r.rq.returnClient()
 	r.rq.proxy.consumed.Add(int64(p.count))
 	r.rq.extendWriteDeadline()
-	_, _ = r.rq.w.Write(append(p.text, "]}\n"...)) // the client has gone
+	_, _ = r.rq.w.Write(append(p.text, "]}\n"...)) // an error means that the client has gone
 	return nil
 }
 

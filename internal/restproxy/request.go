@@ -150,11 +150,13 @@ func (rq *request) withoutCPU(ctx context.Context, wait func()) {
 	wait()
 }
 
-// reserve sets the total memory that the request holds, and fails if the proxy's limit does not
+// reserveTotal sets the memory that the request holds, and fails if the proxy's limit does not
 // allow that.
-func (rq *request) reserve(bytes int) error { return rq.proxy.limits.reserve(rq, bytes, memoryMax) }
+func (rq *request) reserveTotal(bytes int) error {
+	return rq.proxy.limits.reserve(rq, bytes, memoryMax)
+}
 
-func (rq *request) freeMemory() { _ = rq.reserve(0) } // only growth can fail
+func (rq *request) freeMemory() { _ = rq.reserveTotal(0) } // only growth can fail
 
 // checkLogin fails if the password has changed, the user was deleted or the token has expired since the
 // request began. The brokers do not notice that, because the Kafka connections have logged in already.
@@ -212,7 +214,7 @@ func (rq *request) readBody() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return body, rq.reserve(bodyCopies * len(body))
+	return body, rq.reserveTotal(bodyCopies * len(body))
 }
 
 // readBodyUpTo reserves memory as the body arrives, so that a Content-Length alone takes little.
@@ -232,7 +234,7 @@ func (rq *request) readBodyUpTo(bytesMax int) ([]byte, error) {
 	for {
 		if len(body) == cap(body) {
 			capacity := nextCapacity(len(body), capacityMax)
-			if err := rq.reserve(capacity); err != nil {
+			if err := rq.reserveTotal(capacity); err != nil {
 				return nil, err
 			}
 			body = append(make([]byte, 0, capacity), body...)
@@ -295,7 +297,7 @@ func (rq *request) respondWithText(status int, text []byte) {
 		media = mediaV2
 	}
 	rq.writeHeader(status, media)
-	_, _ = rq.w.Write(append(text, '\n')) // the client has gone
+	_, _ = rq.w.Write(append(text, '\n')) // an error means that the client has gone
 }
 
 // respondToFailure responds with the status of failure, or with 200 if that is nil.

@@ -80,7 +80,7 @@ func TestCommitIsNotDecodedWithoutMemory(t *testing.T) {
 	const body = `{"offsets":[{"topic":"t","partition":0,"offset":1}]}`
 	p := &Proxy{limits: newLimits(2 /* requestsMax */), cpu: fair.NewTurns(1)}
 	other := &request{proxy: p, login: login{user: tlsconfig.Anonymous}}
-	must(t, other.reserve(memoryMax-2*len(body))) // leaves room for the body, but not for its copies
+	must(t, other.reserveTotal(memoryMax-2*len(body))) // leaves room for the body, but not for its copies
 	rq := &request{
 		proxy: p,
 		r:     httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/", strings.NewReader(body)),

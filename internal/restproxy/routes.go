@@ -69,6 +69,6 @@ func rejectConsumerInstances(*request) error {
 
 func (rq *request) describeAPI() error {
 	rq.writeHeader(http.StatusOK, mediaJSON)
-	_, _ = io.WriteString(rq.w, openAPI) // the client has gone
+	_, _ = io.WriteString(rq.w, openAPI) // an error means that the client has gone
 	return nil
 }

@@ -183,15 +183,16 @@ func newListOffsetsRequest(sources []topicPartition, timestamp int64, isolation 
 	return req
 }
 
-// awaitOffsets is like listOffsets, but follows changes of the leaders.
+// awaitOffsets is like listOffsets, but follows changes of the leaders. partitions must not be
+// empty.
 func (c *client) awaitOffsets(
 	ctx context.Context, t topic, partitions []int32, timestamp int64, isolation int8,
 ) (found position, err error) {
-	id := t.id
+	id, name := t.id, t.name
 	isFirst := true
 	err = retryRouted(ctx, func() (err error) {
 		if !isFirst {
-			if t, err = c.findTopic(ctx, t.name, false /* mayCreate */); err != nil {
+			if t, err = c.findTopic(ctx, name, false /* mayCreate */); err != nil {
 				return err
 			}
 		}

@@ -107,8 +107,10 @@ func (rq *request) listTopics() error {
 	if err != nil {
 		return err
 	}
-	var names []string
+	var names []string // encoding/json/v2 writes a nil slice as []
 	for _, t := range resp.Topics {
+		// The broker has applied the ACLs for the proxy's address, and rq.may applies those for the
+		// client's.
 		if t.Topic != nil && !t.IsInternal && rq.may(access.Describe, access.Topic, *t.Topic) {
 			names = append(names, *t.Topic)
 		}

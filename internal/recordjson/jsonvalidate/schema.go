@@ -28,6 +28,8 @@ func New(s registry.Schema) (func(document []byte) error, error) {
 		return nil, err
 	}
 	for _, r := range slices.Concat(s.References, s.AllReferences()) { // the first of a name counts
+		// A $ref may spell the name as a relative path, so leading dots and slashes are ignored.
+		// Names that differ only in these, such as "a.json" and "../a.json", count as the same.
 		name := strings.TrimLeft(r.Name, "./")
 		if set.named[name] != nil {
 			continue

@@ -143,7 +143,7 @@ func TestIncremental(t *testing.T) {
 	if err := w.fs.RemoveAll("/repo/" + first.ID); err != nil {
 		t.Fatal(err)
 	}
-	m, err := Newest(t.Context(), directory{w.fs, "/repo"}, "")
+	m, err := ReadManifestOrNewest(t.Context(), directory{w.fs, "/repo"}, "")
 	if err != nil {
 		t.Fatal(err)
 	}

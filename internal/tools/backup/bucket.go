@@ -52,14 +52,16 @@ func (b *bucket) list(ctx context.Context) (ids []string, err error) {
 		return nil, err
 	}
 	for _, id := range folders {
-		finished, err := b.hasManifest(ctx, id)
-		if err == nil && !finished && isAssignedID(id) { // the ID is a timestamp, as Create assigns them
-			finished, err = b.hasLostManifest(ctx, id)
+		isListed, err := b.hasManifest(ctx, id)
+		// A backup that has lost its manifest is listed too, so that an older one is not mistaken
+		// for the newest.
+		if err == nil && !isListed && isTimestampID(id) {
+			isListed, err = b.hasLostManifest(ctx, id)
 		}
 		if err != nil {
 			return nil, err
 		}
-		if finished {
+		if isListed {
 			ids = append(ids, id)
 		}
 	}
@@ -166,7 +168,7 @@ func (b *bucket) retry(ctx context.Context, request func() error) error {
 }
 
 // objectReader reads an object with one request. If the connection breaks, it continues with
-// another request.
+// another request. The store reports a response that ends early as an error, and never as io.EOF.
 type objectReader struct {
 	ctx          context.Context
 	bucket       *bucket

@@ -113,7 +113,7 @@ func (b *bucket) deleteAbandonedDrafts(ctx context.Context) {
 		}
 	}
 	for id := range expired {
-		if active[id] || !isAssignedID(id) { // only a timestamp is an ID that a backup has assigned
+		if active[id] || !isTimestampID(id) {
 			continue
 		}
 		isFinished, err := b.hasManifest(ctx, id)

@@ -74,7 +74,7 @@ func TestBucket(t *testing.T) {
 	if got, want := len(store.Keys("")), len(second.files())+2; got != want {
 		t.Errorf("the bucket has %d objects, want %d: %v", got, want, store.Keys(""))
 	}
-	m, err := Newest(t.Context(), repo, "")
+	m, err := ReadManifestOrNewest(t.Context(), repo, "")
 	if err == nil {
 		err = m.Restore(t.Context(), RestoreOptions{
 			Env:     w.env,
@@ -100,7 +100,7 @@ func TestBucket(t *testing.T) {
 	if err := store.Delete(t.Context(), m.ID+"/"+manifestName); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Newest(t.Context(), repo, ""); err == nil || !strings.Contains(err.Error(), m.ID) {
+	if _, err := ReadManifestOrNewest(t.Context(), repo, ""); err == nil || !strings.Contains(err.Error(), m.ID) {
 		t.Errorf("a backup that has lost its manifest: %v", err)
 	}
 }

@@ -78,7 +78,8 @@ func (l *logCopy) checkEnds(first backupsession.File) error {
 }
 
 // checkTail returns nil if the invalid bytes in a stopped broker's last segment are a torn write
-// and not corruption.
+// and not corruption. It verifies the whole log, as recovery would. An offset gap between segments
+// is a loss even in a compacted log, because the cleaner keeps the last batch of each segment.
 func (l *logCopy) checkTail() error {
 	dir := l.stopped.partitionDirs[l.from.name]
 	report, err := logtool.VerifyLog(logtool.VerifyOptions{

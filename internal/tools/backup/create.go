@@ -198,8 +198,9 @@ func (c *creator) beginDraft(ctx context.Context, ids []string) (err error) {
 	now := c.opt.Env.Clock.Now().UTC()
 	c.started = now
 	id := now.Format(idLayout)
-	// The new ID must sort last even if the clock has gone back, or has not advanced by a second.
-	if n := len(ids); n > 0 && isAssignedID(ids[n-1]) && ids[n-1] >= id {
+	// The new ID must sort last even if the clock has gone back, or has not advanced by a second. A
+	// backup that an operator has renamed does not matter, because List puts those first.
+	if n := len(ids); n > 0 && isTimestampID(ids[n-1]) && ids[n-1] >= id {
 		id = nextID(ids[n-1])
 	}
 	c.manifest = Manifest{
@@ -339,7 +340,9 @@ func (c *creator) dropDeletedTopics(ctx context.Context) error {
 			continue
 		}
 		im := c.snapshot.image
-		c.snapshot.image, _ = im.Apply(im.Offset(), im.Epoch(), []schema.Record{&schema.RemoveTopic{TopicID: topic.ID}})
+		removal := []schema.Record{&schema.RemoveTopic{TopicID: topic.ID}}
+		// The image keeps its offset, because it lacks the other changes since the snapshot.
+		c.snapshot.image, _ /* delta */ = im.Apply(im.Offset(), im.Epoch(), removal)
 		gone[topic.ID.String()] = true
 	}
 	c.manifest.Missing = slices.DeleteFunc(c.manifest.Missing, func(m Missing) bool { return gone[m.TopicID] })

@@ -32,8 +32,8 @@ func (d directory) list(context.Context) (ids []string, err error) {
 		if !e.IsDir() || strings.HasSuffix(e.Name(), unfinishedName) {
 			continue
 		}
-		// A directory whose name is a timestamp ID counts even if it has lost its manifest.
-		if _, err := d.fsys.Stat(d.Path(path.Join(e.Name(), manifestName))); err == nil || isAssignedID(e.Name()) {
+		// A directory that is named like a backup counts even if it has lost its manifest.
+		if _, err := d.fsys.Stat(d.Path(path.Join(e.Name(), manifestName))); err == nil || isTimestampID(e.Name()) {
 			ids = append(ids, e.Name())
 		}
 	}

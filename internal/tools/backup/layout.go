@@ -110,7 +110,8 @@ func (p Plan) assign(r *schema.Partition, n int) []ident.BrokerID {
 // rewrite returns the backup's metadata for a new run, and the partitions that p.Node hosts. It
 // drops the broker registrations, delegation tokens and throttles of reassignments, assigns the
 // replicas, and advances leader epochs, producer IDs and schema IDs past those that the original
-// may have used since. s says by how much the leader epochs and the producer IDs advance.
+// may have used since. s says by how much the leader epochs and the producer IDs advance. A
+// partition whose log the backup lacks is left with one replica.
 func (p Plan) rewrite(recs []schema.Record, s skip) (kept []schema.Record, hosted map[moldau.TopicPartition]bool) {
 	// No broker owns this record, which only sets the next producer ID.
 	ids := &schema.ProducerIDs{Broker: ident.NoBroker, Epoch: -1, Next: s.producerIDs}
@@ -132,7 +133,9 @@ func (p Plan) rewrite(recs []schema.Record, s skip) (kept []schema.Record, hoste
 		case *schema.Partition:
 			tp := moldau.TopicPartition{Topic: names[rec.TopicID], Partition: rec.Partition}
 			replicas := p.assign(rec, partitions)
-			if p.missing[tp] { // several replicas without files would repair each other to an empty log
+			// A sole replica without files stays offline. Several would replace their missing logs
+			// with empty ones, and the partition would silently start again at offset 0.
+			if p.missing[tp] {
 				replicas = replicas[:1]
 			}
 			resetPartition(rec, replicas)
@@ -145,7 +148,7 @@ func (p Plan) rewrite(recs []schema.Record, s skip) (kept []schema.Record, hoste
 		}
 		kept = append(kept, rec)
 	}
-	im, _ := metadata.Empty().Apply(0 /* offset */, 0 /* epoch */, recs)
+	im, _ /* delta */ := metadata.Empty().Apply(0 /* offset */, 0 /* epoch */, recs)
 	// Schema IDs are those of the built-in schema registry.
 	return append(kept, ids, im.SkipLostSchemaIDs()), hosted
 }

@@ -217,8 +217,8 @@ func (l *logCopy) copySealed(ctx context.Context, f backupsession.File, end mold
 			l.creator.copiedBefore += kept.Bytes
 		}
 		l.partition.Files = append(l.partition.Files, kept.File)
-		// l.next need not reach end here. The last segment is never sealed, and copying it first
-		// advances l.next to its base offset.
+		// l.next need not reach end here, because the copy of the next segment begins by raising it
+		// to that segment's base offset.
 		l.next = max(l.next, f.Base)
 		return nil
 	}
@@ -228,6 +228,8 @@ func (l *logCopy) copySealed(ctx context.Context, f backupsession.File, end mold
 	if err != nil {
 		return err
 	}
+	// Unlike Apache Kafka's, Moldau's cleaner keeps the last batch of each segment, so a gap here
+	// is a loss.
 	if l.next != end {
 		return corruptionf("segment %s ends at offset %d, and the next one begins at %d", name, l.next, end)
 	}
@@ -273,10 +275,10 @@ func (l *logCopy) copyBatches(ctx context.Context, f backupsession.File, whole b
 	if !whole && l.next >= l.partition.End {
 		return nil
 	}
-	// Walk reads ahead of the end offset, where a former leader may have truncated its log since the
-	// listing. Those bytes are never parsed.
 	in := l.open(ctx, f.Name)
-	// zeroFill makes the bytes after the end of the file read as zeros.
+	// In the last segment, Walk reads ahead of the end offset, where a running broker that has lost
+	// its leadership may have truncated the file since the listing. Those bytes are never parsed,
+	// so they may read as zeros.
 	in.zeroFill = !whole && l.stopped == nil
 	_, err := commitlog.Walk(in, 0, f.Bytes, func(_ int64, b record.Batch) error {
 		if b.BaseOffset() < l.next {

@@ -125,8 +125,8 @@ func isUnreachable(err error) bool {
 // idLayout is the time format of the IDs that Create assigns.
 const idLayout = "20060102T150405Z"
 
-// isAssignedID reports whether id has the form that Create assigns, so that it sorts by age.
-func isAssignedID(id string) bool {
+// isTimestampID reports whether id has the form that Create assigns, which sorts by age.
+func isTimestampID(id string) bool {
 	stem, count, hasCount := strings.Cut(id, "-")
 	_, err := time.Parse(idLayout, stem)
 	isThreeDigits := len(count) == 3 && strings.Trim(count, "0123456789") == ""
@@ -141,21 +141,21 @@ func List(ctx context.Context, repo Repository) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	var renamed, assigned []string
+	var renamed, timestamps []string
 	for _, id := range ids {
-		if isAssignedID(id) {
-			assigned = append(assigned, id)
+		if isTimestampID(id) {
+			timestamps = append(timestamps, id)
 		} else {
 			renamed = append(renamed, id)
 		}
 	}
 	slices.Sort(renamed)
-	slices.Sort(assigned)
-	return append(renamed, assigned...), nil
+	slices.Sort(timestamps)
+	return append(renamed, timestamps...), nil
 }
 
-// Newest returns the manifest of backup id, or of the last backup of List if id is empty.
-func Newest(ctx context.Context, repo Repository, id string) (*Manifest, error) {
+// ReadManifestOrNewest reads the manifest of backup id. An empty id means the last one of List.
+func ReadManifestOrNewest(ctx context.Context, repo Repository, id string) (*Manifest, error) {
 	if id == "" {
 		ids, err := List(ctx, repo)
 		if err != nil {

@@ -23,12 +23,12 @@ func TestRenamedBackup(t *testing.T) {
 		}
 		for range 2 {
 			created := w.backup(w.options())
-			m, err := Newest(t.Context(), directory{w.fs, "/repo"}, "")
-			if err != nil || m.ID != created.ID || !isAssignedID(m.ID) {
+			m, err := ReadManifestOrNewest(t.Context(), directory{w.fs, "/repo"}, "")
+			if err != nil || m.ID != created.ID || !isTimestampID(m.ID) {
 				t.Errorf("after backup %s, the newest is %+v, %v", created.ID, m, err)
 			}
 		}
-		m, err := Newest(t.Context(), directory{w.fs, "/repo"}, name+"/")
+		m, err := ReadManifestOrNewest(t.Context(), directory{w.fs, "/repo"}, name+"/")
 		if err != nil || m.ID != name {
 			t.Fatalf("%s: %+v, %v", name, m, err)
 		}
@@ -44,7 +44,8 @@ func TestNewestBackupWithoutManifest(t *testing.T) {
 	if err := w.fs.Remove(filepath.Join("/repo", id, manifestName)); err != nil {
 		t.Fatal(err)
 	}
-	if m, err := Newest(t.Context(), directory{w.fs, "/repo"}, ""); err == nil || !strings.Contains(err.Error(), id) {
+	m, err := ReadManifestOrNewest(t.Context(), directory{w.fs, "/repo"}, "")
+	if err == nil || !strings.Contains(err.Error(), id) {
 		t.Errorf("got %+v, %v", m, err)
 	}
 	if next := w.backup(w.options()).ID; next <= id {

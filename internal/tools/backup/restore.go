@@ -131,7 +131,7 @@ func (m *Manifest) newRestorer(ctx context.Context, o RestoreOptions) (*restorer
 // withReadOnlyTopics makes the tiered topics read-only, because the original cluster may still use
 // their objects. It also returns the names of these topics.
 func withReadOnlyTopics(recs []schema.Record) (changed []schema.Record, topics []string) {
-	im, _ := metadata.Empty().Apply(0 /* offset */, 0 /* epoch */, recs)
+	im, _ /* delta */ := metadata.Empty().Apply(0 /* offset */, 0 /* epoch */, recs)
 	for t := range im.TieredTopics() {
 		topics = append(topics, t.Name)
 	}
@@ -322,6 +322,7 @@ func (r *restorer) restoreFile(ctx context.Context, f File, to string) error {
 	if err == nil {
 		err = out.Sync()
 	}
+	// The prefix says which file was being restored. An error of the target has its own path too.
 	if err = errors.Join(err, out.Close()); err != nil {
 		return fmt.Errorf("%s: %w", r.opt.Repo.Path(path.Join(r.manifest.ID, f.Name)), err)
 	}

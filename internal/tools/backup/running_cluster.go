@@ -32,9 +32,9 @@ const (
 	keepAliveInterval = backupsession.IdleTimeout / 8
 )
 
-// runningCluster is a source that reads each partition from the broker that led it at the time of
-// the snapshot. It has a session on every broker, which keeps compaction and retention away from
-// the files of these logs.
+// runningCluster is a source that reads each partition from the broker that led it when the backup
+// took its snapshot: the cluster's metadata and the end offset of every partition. It has a session
+// on every broker, which keeps compaction and retention away from the files of these logs.
 type runningCluster struct {
 	env       env.Env
 	transport Transport
@@ -220,7 +220,7 @@ func (c *runningCluster) fetchMetadata(ctx context.Context, end moldau.Offset) (
 	if err != nil {
 		return nil, fmt.Errorf("decode the cluster's metadata: %w; use the same release as the brokers", err)
 	}
-	im, _ := metadata.Empty().Apply(resp.MetadataEnd-1, 0 /* epoch */, recs)
+	im, _ /* delta */ := metadata.Empty().Apply(resp.MetadataEnd-1, 0 /* epoch */, recs)
 	return im, nil
 }
 

@@ -62,8 +62,9 @@ func openRunning(ctx context.Context, o Options, hasResponded bool) (*runningClu
 //  2. Every broker pauses its transaction markers, so no transaction ends.
 //  3. All brokers report the end offsets of one stage, or group of logs, after the other. The stage
 //     of the group and share coordinators is reported twice: the first report counts for the groups,
-//     and the second for the share state. The backup then has no state of a deleted share group,
-//     which a later group of that name would inherit.
+//     and the second for the share state. The state of a share group is deleted before the group,
+//     so the backup never has the state without the group. A later group of that name would
+//     inherit it.
 //  4. Every broker resumes its markers and confirms that the pause has not timed out.
 //  5. The current metadata must show that each offset came from the partition's leader, and that the
 //     leader has not changed since. Otherwise a deposed leader may have reported an old offset, or a

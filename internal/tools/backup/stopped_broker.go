@@ -226,6 +226,7 @@ func (s *stoppedBroker) read(_ context.Context, l sourceLog, name string, positi
 	return backupsession.ReadFile(s.fsys, s.partitionDirs[l.name], name, position)
 }
 
+// release does nothing, because no compaction or retention is waiting for the log.
 func (s *stoppedBroker) release(context.Context, sourceLog, string) {}
 
 func (s *stoppedBroker) currentMetadata(context.Context) (*metadata.Image, error) {

@@ -49,8 +49,9 @@ func newCluster() *sourceCluster {
 }
 
 // readCluster replays the latest snapshot and the log after it in dir, a __cluster_metadata-0
-// directory. A torn tail is ignored after an unclean shutdown. Any other unreadable data is an
-// error.
+// directory. After an unclean shutdown it ignores the last segment from its first invalid batch on,
+// even if valid ones follow, because Apache Kafka's recovery truncates there too. Any other
+// unreadable data is an error.
 func readCluster(fsys env.FS, dir string, clean bool) (*sourceCluster, error) {
 	c := newCluster()
 	if err := c.readVoters(fsys, dir); err != nil {

@@ -304,7 +304,8 @@ func (r *importRun) recoverPartition(tp moldau.TopicPartition, t Topic, part Par
 
 // fillGaps appends an empty batch to each segment that does not reach the next segment's base
 // offset. Apache Kafka's compaction leaves such gaps. Moldau's keeps the last batch of each
-// segment, so that recovery can treat a gap as a lost segment.
+// segment, so that recovery can treat a gap as a lost segment. It replaces the segment file with an
+// extended copy, so the source of a hard link stays unchanged.
 func fillGaps(fsys env.FS, dir string, end moldau.Offset) error {
 	report, err := logtool.VerifyLog(logtool.VerifyOptions{FS: fsys, Dir: dir, RecoveryPoint: end, Clean: true})
 	if err != nil {

@@ -121,7 +121,8 @@ func row(pairs ...any) RowItem {
 type Content []byte
 
 // Dump calls emit for each item in the target, which may be a file, a partition or a whole log
-// directory.
+// directory. To abort the dump, emit must return a *StopError. Within a directory, any other error
+// is reported as a CorruptItem of the current file.
 func (t *Target) Dump(o DumpOptions, emit func(Item) error) error {
 	d := &dumper{Target: t, opt: o, emit: emit}
 	if t.File {
@@ -256,7 +257,8 @@ func eachBatch(
 		return err
 	}
 	defer f.Close()
-	_, _, err = inspector.Segment(f, s.Size, s.Base, ident.NoEpoch, onBatch, onCorrupt)
+	const previousEpoch = ident.NoEpoch // the leader epoch of the batch before the segment is unknown
+	_, _, err = inspector.Segment(f, s.Size, s.Base, previousEpoch, onBatch, onCorrupt)
 	return err
 }
 

@@ -41,6 +41,8 @@ func newIndexChecker(fsys env.FS, s commitlog.SegmentFile) *indexChecker {
 func (c *indexChecker) observe(pos int64, b record.Batch) {
 	for ; c.nextOffsetEntry < len(c.offsets) && c.offsets[c.nextOffsetEntry].Position <= pos; c.nextOffsetEntry++ {
 		e := c.offsets[c.nextOffsetEntry]
+		// Older releases of Apache Kafka index an append of several batches by its last offset and
+		// its first position. Such an entry counts as a mismatch too, although it does no harm.
 		if c.offsetMismatch == "" && (e.Position < pos || e.Offset != b.LastOffset()) {
 			c.offsetMismatch = fmt.Sprintf("entry %d maps offset %d to byte %d, "+
 				"where no batch with that last offset begins", c.nextOffsetEntry, e.Offset, e.Position)

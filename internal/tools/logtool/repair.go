@@ -41,6 +41,8 @@ func (t *Target) PlanRepair(report *Report, mode RepairMode) (*Repair, error) {
 			t.LogDir)
 	}
 	r := &Repair{target: t}
+	// These findings concern the log directory itself, such as its checkpoint files. Only those of
+	// its logs have repairs.
 	for _, f := range report.Findings {
 		if SeverityOf(f.Kind) != Harmless {
 			r.Unrepairable = append(r.Unrepairable, f)
@@ -116,6 +118,8 @@ func (r *Repair) Apply() error {
 		if err := r.apply(l); err != nil {
 			return fmt.Errorf("repair %s: %w", l.Dir, err)
 		}
+		// After a crash here, the log disagrees with its old checkpoint entries, which the next
+		// verification reports as a missing start or end.
 		tp, ok := partitionOf(l.Dir)
 		if !ok || r.target.LogDir == "" {
 			continue

@@ -39,6 +39,8 @@ func (c *txnIndexChecker) reset() {
 	c.next = noOffset
 }
 
+func (c *txnIndexChecker) beginSegment() { c.markers = nil }
+
 func (c *txnIndexChecker) observe(b record.Batch) {
 	if b.BaseOffset() != c.next {
 		c.contiguousFrom = b.BaseOffset()

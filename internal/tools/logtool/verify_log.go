@@ -137,7 +137,7 @@ func (v *logVerifier) verifySegment(s commitlog.SegmentFile, next moldau.Offset)
 	var damaged []commitlog.CorruptRange
 	misdated := 0 // batches with a wrong max timestamp
 	check := newIndexChecker(v.opt.FS, s)
-	v.aborted.markers = nil
+	v.aborted.beginSegment()
 	end, epoch, err := v.inspector.Segment(f, s.Size, s.Base, v.epoch, func(pos int64, b record.Batch) error {
 		v.report.Batches++
 		v.report.Records += int64(b.Count())
@@ -216,8 +216,8 @@ func (v *logVerifier) verifySegment(s commitlog.SegmentFile, next moldau.Offset)
 		})
 	}
 	// Recovery rebuilds the indexes of the segments that it scans, so those may be incomplete.
-	// After an unclean shutdown it scans the last segment, and any that does not end below the
-	// recovery point.
+	// After an unclean shutdown it scans the last segment. The indexes of another one are durable
+	// if the recovery point is above its end, or has reached the next segment.
 	keepsIndexes := v.isTrusted(min(next, end+1)) && (!isLast || v.opt.Clean)
 	if len(damaged) == 0 && keepsIndexes {
 		v.verifyIndexes(s, check)

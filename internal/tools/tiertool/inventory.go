@@ -174,7 +174,7 @@ func (p *Partition) findNewObjects(ctx context.Context, store objectstore.Store)
 			return err
 		}
 		if err != nil {
-			return nil
+			return nil // so that a partition that has lost all its objects costs only one request
 		}
 		p.add(k, size)
 	}

@@ -74,9 +74,10 @@ func (t *Topic) End(partition int) moldau.Offset {
 	return manifestEnd(t.Partitions[partition].Manifest)
 }
 
-// SegmentsToRestore returns the segments of a partition's manifest up to the last one whose object is
-// present. The replicas of a new topic start from the producer snapshot in the last object, so the
-// partition would never serve clients if that one were missing.
+// SegmentsToRestore returns the segments of a partition's manifest up to the last one whose object
+// is present. The replicas of a new topic start from the producer snapshot in the last object, so
+// the partition would never serve clients if that one were missing. The partition must have a
+// manifest.
 func (t *Topic) SegmentsToRestore(partition int) []schema.RemoteSegment {
 	p := &t.Partitions[partition]
 	keys := remote.Partition{Topic: t.ID, Index: int32(partition)}

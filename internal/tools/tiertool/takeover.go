@@ -51,7 +51,10 @@ func (t *Topic) PlanTakeover(owners *schema.Owners, c Claimant, force bool) *Tak
 	ownership, isObservable := tier.Takeover(owners, t.ID, c.Owner)
 	// holder is the topic's current claim. tier.Former returns the last heartbeat of an owner.
 	switch holder, isClaimed := tier.Holder(owners, t.ID); {
-	case !isClaimed: // the original may tier the topic later, or an earlier release has written it
+	case !isClaimed:
+		// Either the topic has no objects yet, or a release without claims has written them. If the
+		// claimant is a copy, its original may still run and tier the topic later, so that cluster's
+		// heartbeats are watched.
 		ownership.Former = tier.Former(owners, c.Original)
 		// Objects without a claim may be anyone's, so the original's heartbeats count only if there
 		// are no objects.
@@ -152,6 +155,8 @@ func (t *Topic) IncludeUnlisted(ctx context.Context, store objectstore.Store, no
 				return err
 			}
 			if err == nil { // a corrupt object was never committed, or is of no use
+				// The object lacks the time of its last append, from which retention counts if the
+				// records have no timestamps. With the present time, they cannot expire early.
 				s.Modified = moldau.Timestamp(now.UnixMilli())
 				extend(p.Manifest, s, epochs)
 			}
