@@ -22,7 +22,8 @@ type CommitSpec struct {
 // commitVersion is an OffsetCommit version that identifies topics by name, as most clients do.
 const commitVersion = 9
 
-// Commit runs the spec and reports commits as requests, and offsets as records.
+// Commit runs the spec and reports commits as requests, and offsets as records. All commits go to
+// c.Address, so the cluster must have a single broker.
 func (c Cluster) Commit(ctx context.Context, s CommitSpec) (*Report, error) {
 	if err := c.awaitCoordinator(ctx, s.Topic); err != nil {
 		return &Report{}, err
@@ -98,7 +99,7 @@ func (c Cluster) awaitCoordinator(ctx context.Context, topic string) error {
 	for i := 0; i < 200; { // the offsets topic has 50 partitions
 		find := kmsg.NewPtrFindCoordinatorRequest()
 		find.CoordinatorKeys = []string{topic}
-		if _, err := conn.Do(find); err != nil {
+		if _, err := conn.Do(find); err != nil { // only to create the offsets topic
 			return err
 		}
 		req.Group = fmt.Sprintf("%s-%d", topic, i)

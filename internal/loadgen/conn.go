@@ -67,6 +67,7 @@ func (c Cluster) Connect(ctx context.Context, address string) (*Conn, error) {
 		format:   kmsg.NewRequestFormatter(kmsg.FormatterClientID(clientID)),
 	}
 	conn.interruptOnDone(ctx)
+	// No versions are known yet, so this is sent as version 0, which every broker accepts.
 	resp, err := conn.Do(&kmsg.ApiVersionsRequest{})
 	if err != nil {
 		_ = conn.Close() // report the original error
@@ -110,7 +111,8 @@ func (c *Conn) Close() error {
 	return c.Conn.Close()
 }
 
-// version returns the broker's highest version of an API, capped at limit.
+// version returns the broker's highest version of an API, capped at limit. It returns 0 for an API
+// that the broker lacks, and the broker then closes the connection.
 func (c *Conn) version(key, limit int16) int16 { return min(c.versions[key], limit) }
 
 // Do sends a request in the highest version that both sides support and waits for the response.

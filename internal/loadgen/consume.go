@@ -18,7 +18,8 @@ type ConsumeSpec struct {
 	Clients int
 	// Passes is how often the log is read (default 1).
 	Passes int
-	// Duration, if set, limits the run. If Passes is 0, it is the only limit.
+	// Duration, if set, limits the run. If Passes is 0, the log is then read again and again
+	// without a pause, even if it is empty.
 	Duration time.Duration
 	// Records, if set, ends the run once all clients together have read at least this many.
 	Records int64

@@ -240,7 +240,7 @@ func (e *endToEnd) consume(f *fetcher, sent <-chan error) (*Report, error) {
 			}
 			e.spec.Meter.add(recordCount(batch), len(batch))
 			report.Bytes += int64(len(batch))
-			report.Requests++
+			report.Requests++ // each batch was one Produce request
 			return err
 		})
 		select {

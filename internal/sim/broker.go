@@ -40,7 +40,7 @@ type broker struct {
 	transactions  *coordinator.Coordinator[*txn.Transactions, txn.Record]
 	shareStates   *coordinator.Coordinator[*sharestate.States, schema.ShareRecord]
 	shareSequence int64       // of its latest request to the share coordinator
-	markers       markerPause // holds back transaction markers while a mirror's snapshot is taken
+	markers       markerPause // keeps transactions from ending while another cluster reads offsets to copy
 
 	directory *partition.Directory
 	flusher   *partition.Flusher // never run: each replica schedules its own syncs as events
@@ -74,7 +74,7 @@ func newBroker(n *node) *broker {
 		Static:        static,
 	}, timeouts.heartbeat)
 	// A partition calls this when it needs the checkpoint files written, as before a truncation.
-	b.directory.Checkpoint = func(p *partition.Partition) { b.replica(p.Name).scheduleTruncation() }
+	b.directory.Checkpoint = func(p *partition.Partition) { b.replica(p.Name).scheduleCheckpoint() }
 	b.startCoordinators()
 	b.startMonitor()
 	n.every(timeouts.lag/2, b.scheduleISRCheck)
@@ -241,7 +241,7 @@ func (b *broker) proposeISRChanges() {
 			// compares the committed ISR changes with these proposals.
 			r.ledger.proposedIn[proposal.PartitionEpoch] = true
 			for _, m := range proposal.InSync {
-				r.ledger.caughtUp[m] = true
+				r.ledger.proposedMembers[m] = true
 			}
 			changes = append(changes, replicas.ISRChange{Partition: r.Partition, Proposal: proposal})
 			newest := proposal.InSync[len(proposal.InSync)-1]  // a new member comes last

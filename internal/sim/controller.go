@@ -23,6 +23,8 @@ func (n *node) startController() {
 // maybeStartTicking starts the ticks of a controller that has become active. A tick is one round of
 // its periodic work, such as fencing silent brokers.
 func (n *node) maybeStartTicking() {
+	// A node that loses and regains the leadership between two ticks is still ticking, so that
+	// election is neither checked nor counted.
 	if n.metadata.IsActive() && !n.ticking {
 		epoch := n.quorum.Status().Epoch
 		n.tracef("becomes the active controller in epoch %d", epoch)

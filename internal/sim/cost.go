@@ -19,8 +19,9 @@ const (
 	observerTraffic = "metadata fetch"
 )
 
-// costPlan describes a cluster with Kafka's default timeouts and no random faults. Its three quorum
-// voters are dedicated controllers.
+// costPlan describes a cluster without random faults, whose three quorum voters are dedicated
+// controllers. It has Kafka's default timeouts, except for two that do not concern the measured
+// traffic: followers fetch less often, and no preferred leader is elected during a measurement.
 func costPlan(brokers int) plan {
 	return plan{
 		voters:             3,

@@ -47,8 +47,8 @@ func (sim *simulation) loseFile(m *machine) bool {
 	return sim.spoilDisk(m, m.removeRandomFile)
 }
 
-// spoilDisk stops m and calls spoil. In half of the cases the other brokers stop at about the same
-// time, so that m may be the first to return.
+// spoilDisk stops m, which must be running, and calls spoil. In half of the cases the other brokers
+// stop at about the same time, so that m may be the first to return.
 func (sim *simulation) spoilDisk(m *machine, spoil func()) bool {
 	if !sim.toleratesBadDisk(m) || m.isStopping() {
 		return false
@@ -110,9 +110,9 @@ func (m *machine) restoreCopy() {
 	old := m.copy
 	must.True(old.fs.RemoveAll(metadataDir) == nil, "remove the old metadata log")
 	copyDir(m.disk.fs, old.fs, metadataDir)
-	old.fs = syncedCopy(old.fs) // so that no power loss undoes these changes
-	old.created = m.disk.created
-	old.lastShutdown = m.disk.lastShutdown
+	old.fs = syncedCopy(old.fs)            // so that no power loss undoes these changes
+	old.created = m.disk.created           // numbers the directories of new logs, which must stay unique
+	old.lastShutdown = m.disk.lastShutdown // describes the metadata log
 	// intactEpoch is the last broker epoch whose writes the disk claims to have, or -1 for none.
 	// The claim may now be false.
 	old.intactEpoch = pick(m.sim.scheduler, old.intactEpoch, m.disk.intactEpoch, -1)

@@ -149,8 +149,11 @@ func (sim *simulation) crashAll(*machine) bool {
 		switch m := sim.machines[i]; {
 		case m.node == nil && sim.plan.synced:
 			m.losePower()
-		case m.node != nil && m.node.onCrash == nil && !sim.cutPower(m): // no crash is pending yet
-			sim.kill(m)
+		case m.node != nil && m.node.onCrash == nil: // no crash is pending yet
+			hasLostPower := sim.cutPower(m)
+			if !hasLostPower {
+				sim.kill(m)
+			}
 		}
 	}
 	return true
@@ -160,6 +163,7 @@ func (sim *simulation) crashAll(*machine) bool {
 func (sim *simulation) damageReplica(m *machine) bool {
 	b := m.broker()
 	hasReplicas := b != nil && len(b.replicas) > 0
+	// The replacement needs an intact replica to copy, which a lossy plan does not guarantee.
 	if !hasReplicas || sim.plan.lossy || !sim.toleratesLoss(m) {
 		return false
 	}

@@ -165,6 +165,8 @@ func (b *broker) sampleHealth() {
 		s.Latency = max(s.Latency, b.scheduler.now-ops[0])
 	}
 	for _, r := range b.replicas {
+		// responseDue is the deadline of the fetch in flight. Before it, For is negative, which the
+		// monitor ignores.
 		if l := r.Leadership(); r.responseDue > 0 && l.Epoch == r.fetchEpoch {
 			s.Overdue = append(s.Overdue, health.Outage{Broker: l.Leader, For: b.scheduler.now - r.responseDue})
 		}
@@ -210,7 +212,7 @@ func (b *broker) abandons(tp moldau.TopicPartition) bool {
 // checkSuspicion checks an ISR shrink that the controller has made only because it suspects a
 // broker of being unhealthy (INV-H1). That is the case if no broker or replica has changed and the
 // leader has proposed nothing. The shrink must leave a leader from the old ISR, and at least
-// min.insync.replicas members.
+// min.insync.replicas members. tp must be a partition of im.
 func (sim *simulation) checkSuspicion(old, im *metadata.Image, tp moldau.TopicPartition) {
 	before, p := old.Partition(tp), im.Partition(tp)
 	// Only a single metadata record can be attributed. The ledger notes the leaders' proposals.

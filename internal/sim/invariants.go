@@ -130,7 +130,7 @@ func isInAllISRs(im *metadata.Image, id ident.BrokerID) bool {
 }
 
 // checkPartition checks the new state p of a partition (INV-R12), and counts the transition from
-// before, which is nil for a new partition.
+// before, which is nil for a new partition. It may also inject a fault into a new leader.
 func (sim *simulation) checkPartition(tp moldau.TopicPartition, before, p *metadata.Partition) {
 	extra := p.ReassignmentAndELR()
 	isOffline := p.Leader == ident.NoBroker && len(p.ISR) == 0
@@ -158,12 +158,17 @@ func (sim *simulation) checkPartition(tp moldau.TopicPartition, before, p *metad
 	}
 	for _, id := range p.ISR {
 		joinedAsFollower := id != p.Leader && !slices.Contains(before.ISR, id)
-		// caughtUp has the broker epochs with which a leader has proposed each follower.
-		if joinedAsFollower &&
-			!sim.ledgers[tp].caughtUp[replica.Member{ID: id, Epoch: sim.committed.Broker(id).Epoch}] {
+		if !joinedAsFollower {
+			continue
+		}
+		member := replica.Member{ID: id, Epoch: sim.committed.Broker(id).Epoch}
+		if !sim.ledgers[tp].proposedMembers[member] {
 			sim.failf("INV-R12: broker %d joined the ISR of %v, but only an earlier process of it has caught up",
 				id, tp)
 		}
+	}
+	if p.Leader != before.Leader && p.Leader != ident.NoBroker {
+		sim.maybeTriggerFault(sim.machines[p.Leader]) // a good moment for the new leader to fail
 	}
 	sim.countTransition(before, p)
 }
@@ -173,7 +178,6 @@ func (sim *simulation) countTransition(before, p *metadata.Partition) {
 	extra := p.ReassignmentAndELR()
 	if p.Leader != before.Leader && p.Leader != ident.NoBroker {
 		sim.count(leaderElections)
-		sim.maybeTriggerFault(sim.machines[p.Leader]) // a good moment for the new leader to fail
 		if slices.Contains(previous.ELR, p.Leader) {
 			sim.count(elrElections)
 		} else if p.Recovering && !before.Recovering {

@@ -21,8 +21,9 @@ type ledger struct {
 	serials map[uint32]uint32                      // by client: the number of its last batch
 	open    map[ident.ProducerID][]*committedBatch // batches that have no marker yet
 	values  keyValues                              // only for compactedTopic
-	// caughtUp holds the broker epochs with which followers were proposed for the ISR.
-	caughtUp map[replica.Member]bool
+	// proposedMembers holds the brokers, with their broker epochs, that a leader has proposed for
+	// the ISR. A follower may join it only with such an epoch (INV-R12).
+	proposedMembers map[replica.Member]bool
 	// proposedIn holds the partition epochs in which a leader has proposed an ISR.
 	proposedIn map[int32]bool
 	leaders    map[ident.LeaderEpoch]*broker
@@ -64,14 +65,14 @@ type transaction struct {
 
 func newLedger(name moldau.TopicPartition) *ledger {
 	return &ledger{
-		proposedIn: make(map[int32]bool),
-		name:       name,
-		serials:    make(map[uint32]uint32),
-		open:       make(map[ident.ProducerID][]*committedBatch),
-		leaders:    make(map[ident.LeaderEpoch]*broker),
-		caughtUp:   make(map[replica.Member]bool),
-		values:     make(keyValues),
-		archive:    archive{producers: make(map[ident.ProducerID]moldau.Offset)},
+		proposedIn:      make(map[int32]bool),
+		name:            name,
+		serials:         make(map[uint32]uint32),
+		open:            make(map[ident.ProducerID][]*committedBatch),
+		leaders:         make(map[ident.LeaderEpoch]*broker),
+		proposedMembers: make(map[replica.Member]bool),
+		values:          make(keyValues),
+		archive:         archive{producers: make(map[ident.ProducerID]moldau.Offset)},
 	}
 }
 
@@ -101,6 +102,7 @@ func (sim *simulation) recordCommitted(l *ledger, broker ident.BrokerID, b recor
 	if b.BaseOffset() != l.end {
 		sim.failf("INV-R6: broker %d has committed %v in %v, which leaves a gap after offset %d",
 			broker, b, l.name, l.end)
+		return
 	}
 	c := &committedBatch{base: b.BaseOffset(), last: b.LastOffset(), epoch: b.LeaderEpoch(), crc: b.CRC(), size: len(b)}
 	l.batches = append(l.batches, c)
@@ -164,6 +166,7 @@ func (sim *simulation) recordMarker(l *ledger, b record.Batch) {
 	marker, err := b.Marker()
 	if err != nil {
 		sim.failf("%v has an invalid marker at offset %d: %v", l.name, b.BaseOffset(), err)
+		return
 	}
 	for _, c := range l.open[b.ProducerID()] {
 		sim.decide(c.transaction, marker.Commit, "its marker in "+l.name.String())

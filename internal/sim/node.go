@@ -27,7 +27,7 @@ type node struct {
 	clock       *cluster.Clock // the median of all nodes' clocks; process.Now is the machine's own
 	logger      *slog.Logger
 	connections []*connection
-	onCrash     func() // set once the node is about to crash
+	onCrash     func() // runs after an injected crash; set once that is pending
 
 	metadata    *cluster.Metadata
 	quorum      *quorum.Quorum
@@ -141,6 +141,7 @@ func (n *node) runPendingWork() {
 		b.runPendingWork()
 		n.sim.checkReplicas(b)
 	}
+	// A crash during a disk write only marks the node as dead. It exits here, after that event.
 	if n.dead && n.onCrash != nil {
 		n.finishCrash()
 	}

@@ -109,6 +109,8 @@ func (b *broker) settings(topic string) *partition.Settings {
 		s.Log.RetentionBytes = p.trimmedRetentionBytes()
 	case compactedTopic:
 		s.Log.SegmentBytes = 256
+		// A compacted topic cannot be tiered. When a run enables tiering, this stands in for the
+		// change of cleanup.policy.
 		s.Log.CompactEnabled = !s.Tier.Enabled
 		s.Log.DeleteEnabled = false
 		s.Log.DeleteRetentionMs = 100
@@ -310,10 +312,10 @@ func (r *localReplica) checkpoint() {
 	}
 }
 
-// scheduleTruncation serves the replica's request to write the checkpoints, which it makes before
-// it truncates. Records that may be the last copy of committed ones are first set aside in another
-// directory.
-func (r *localReplica) scheduleTruncation() {
+// scheduleCheckpoint writes the checkpoints, as the replica requests before it truncates, and then
+// lets it truncate. Records that may be the last copy of committed ones are first set aside in
+// another directory.
+func (r *localReplica) scheduleCheckpoint() {
 	r.afterDiskWrite(func() {
 		if r.CheckpointRequest().Restarts {
 			r.verified = 0 // the log starts anew, so the checker must compare it again

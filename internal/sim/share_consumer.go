@@ -65,8 +65,9 @@ func (p *plan) addShareGroup(s *scheduler) {
 }
 
 // isolateLeader separates the leader of a data partition from the other nodes until it has been
-// replaced. Consumers still reach it.
-func (sim *simulation) isolateLeader(*machine) bool {
+// replaced. Consumers still reach it. It chooses the partition at random, and not by the machine
+// that every fault is given.
+func (sim *simulation) isolateLeader(*machine) (isInjected bool) {
 	tp := moldau.TopicPartition{Topic: dataTopic, Partition: int32(sim.rand.IntN(sim.plan.partitions))}
 	p := sim.committed.Partition(tp)
 	isReplaceable := p != nil && p.Leader != ident.NoBroker && len(p.ISR) > sim.plan.minISR
@@ -139,7 +140,7 @@ func (c *shareConsumer) initializeState(partitions []moldau.TopicPartition) {
 func (c *shareConsumer) poll(tp moldau.TopicPartition) {
 	to := c.leader(tp)
 	// While a fault has cut a leader off, the consumer usually waits for that leader's successor.
-	if c.sim.isolated != nil && c.misbehaves(0.9) {
+	if c.sim.isolated != nil && c.chanceDuringFaults(0.9) {
 		to = c.sim.committed.Partition(tp).Leader
 		if to == c.sim.isolated.id {
 			c.sleep(thinkTime)
@@ -162,23 +163,25 @@ func (c *shareConsumer) poll(tp moldau.TopicPartition) {
 			c.sleep(thinkTime)
 			return
 		}
-		if former := c.sim.isolated; former != nil && former.id != to && c.misbehaves(0.5) {
+		if former := c.sim.isolated; former != nil && former.id != to && c.chanceDuringFaults(0.5) {
 			// Another member, with the inverted ID and stale metadata, asks the old leader for the
 			// same records.
 			c.send(former.id, shareRequest{partition: tp, member: ^c.member, maxRecords: 20})
 		}
 		c.sleep(thinkTime / 10)
 		request.acks = c.work(ranges)
-		if c.misbehaves(0.15) {
+		if c.chanceDuringFaults(0.15) {
 			c.interrupt(to, request)
 			return
 		}
-		isLast = c.misbehaves(0.5)
+		isLast = c.chanceDuringFaults(0.5)
 	}
 }
 
-// misbehaves returns true with probability p while faults are injected, and false afterwards.
-func (c *shareConsumer) misbehaves(p float64) bool { return c.sim.injecting && c.scheduler.chance(p) }
+// chanceDuringFaults returns true with probability p while faults are injected, and else false.
+func (c *shareConsumer) chanceDuringFaults(p float64) bool {
+	return c.sim.injecting && c.scheduler.chance(p)
+}
 
 // work returns an acknowledgement for each record.
 func (c *shareConsumer) work(ranges []share.Range) share.Acknowledgements {
@@ -187,7 +190,7 @@ func (c *shareConsumer) work(ranges []share.Range) share.Acknowledgements {
 		batch := share.Acknowledgement{First: r.First, Last: r.Last}
 		for range r.Last - r.First + 1 {
 			ackType := share.Accept
-			if c.misbehaves(0.3) {
+			if c.chanceDuringFaults(0.3) {
 				ackType = pick(c.scheduler, share.Release, share.Release, share.Reject, share.Renew, share.Gap)
 			}
 			batch.Types = append(batch.Types, ackType)

@@ -17,7 +17,8 @@ type queue struct {
 	sim     *simulation
 	name    moldau.TopicPartition
 	records map[moldau.Offset]*queuedRecord
-	// start is the highest start offset that has been stored, or -1. The group begins at the first.
+	// start is the highest start offset that has been stored, or -1. The records below the first
+	// start offset that is stored are not checked, because the group begins there.
 	start moldau.Offset
 }
 
@@ -139,6 +140,8 @@ func (q *queue) stored(state schema.ShareState) {
 		r := q.record(q.start)
 		batch := q.sim.ledgers[q.name].at(q.start)
 		switch {
+		case batch == nil:
+			q.sim.failf("INV-Q1: the start offset of %v has passed offset %d, which is not committed", q.name, q.start)
 		case r.isAccepted, r.isDeadLettered, batch.isMarker:
 		case batch.transaction != nil && q.sim.plan.delivery.ReadCommitted && r.leader == nil:
 			q.sim.decide(batch.transaction, false /* commit */, "the share group, which has skipped it")

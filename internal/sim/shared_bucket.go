@@ -405,7 +405,8 @@ func (b *tenantBroker) keepOwnership() {
 // the bucket and deletes the obsolete ones.
 func (b *tenantBroker) advance(owners *schema.Owners) {
 	s := b.cluster.s
-	change := b.keeper.Next(b.image(), owners, ident.NewUUID(s.fill), 0 /* writeTime */, sharedGrace.Milliseconds())
+	random := ident.NewUUID(s.fill) // the heartbeat's nonce, and for the first one also the owner's ID
+	change := b.keeper.Next(b.image(), owners, random, 0 /* writeTime */, sharedGrace.Milliseconds())
 	b.changeOwner(change, func() {
 		if b.image().Heartbeat() != change.Next {
 			b.keepOwnership()

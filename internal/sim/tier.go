@@ -102,6 +102,8 @@ func (r *localReplica) upload() {
 	if due := log.Uploads(r.broker.clock.Now()); len(due) > 0 {
 		r.tasks.uploading = true
 		r.broker.sim.maybeTriggerTierFault(r.broker.machine)
+		// While faults are injected, a commit has at most 1 or 8 segments, so that faults also hit
+		// between the commits of a backlog.
 		if r.broker.sim.injecting {
 			due = due[:min(len(due), pick(r.broker.scheduler, 1, 8))]
 		}
@@ -304,33 +306,39 @@ func (r *localReplica) downloadSnapshot() {
 func (r *localReplica) readRemote(
 	store objectstore.Store, t *partition.Tiers, request partition.ReadRequest, upTo moldau.Offset,
 ) (c consumed, found bool, err error) {
-	ctx, next := context.Background(), request.Offset
-	for i := t.Remote.Find(next); i < t.Remote.Len() && t.Remote.At(i).Base < t.LocalStart; i++ {
+	ctx := context.Background()
+	var end moldau.Offset // of the records, once they are found
+	for i := t.Remote.Find(request.Offset); i < t.Remote.Len() && t.Remote.At(i).Base < t.LocalStart; i++ {
 		s := t.Remote.At(i)
 		index, err := remote.ReadIndex(ctx, store, r.keys(), s)
-		if err == nil && !found && index.FindChunk(next) < len(index.Chunks) {
-			var chunk []byte
-			chunk, err = remote.ReadChunk(ctx, store, r.keys(), s, index.Chunks[index.FindChunk(next)])
-			var from, to int
-			from, to, next = remote.SelectBatches(chunk, next, upTo, request.MaxBytes, true /* minOne */)
-			c.records, found = chunk[from:to], true
-		}
 		if err != nil {
 			r.broker.sim.checkStoreError(r.Name, s, err)
 			return consumed{}, false, err
 		}
 		if !found {
-			continue
+			n := index.FindChunk(request.Offset)
+			if n >= len(index.Chunks) {
+				continue
+			}
+			chunk, err := remote.ReadChunk(ctx, store, r.keys(), s, index.Chunks[n])
+			if err != nil {
+				r.broker.sim.checkStoreError(r.Name, s, err)
+				return consumed{}, false, err
+			}
+			var from, to int
+			from, to, end = remote.SelectBatches(chunk, request.Offset, upTo, request.MaxBytes, true /* minOne */)
+			c.records = chunk[from:to]
+			found = true
 		}
-		c.aborted = index.AppendAborted(c.aborted, request.Offset, next)
+		c.aborted = index.AppendAborted(c.aborted, request.Offset, end)
 		// A transaction that is open at the end of s may be aborted in a later segment or in the
 		// local log, so read_committed goes on until none that overlaps the records is open.
-		if !request.Committed || s.FirstOpen >= next {
+		if !request.Committed || s.FirstOpen >= end {
 			return c, true, nil
 		}
 	}
 	if found {
-		local, err := t.Local.AbortedIn(request.Offset, next)
+		local, err := t.Local.AbortedIn(request.Offset, end)
 		r.failOn(err, "list the aborted transactions of")
 		c.aborted = append(c.aborted, local...)
 	}

@@ -14,7 +14,8 @@ import (
 // tieringPlan is the part of a plan that concerns tiered storage. The topics have different roles:
 //   - dataTopic never loses a record, so clients must notice no difference.
 //   - trimmedTopic has total retention and DeleteRecords, and tiering is turned off and on.
-//   - compactedTopic stops being compacted and becomes tiered, so its objects have gaps.
+//   - compactedTopic becomes tiered, at which broker.settings ends its compaction. Its objects
+//     have gaps.
 type tieringPlan struct {
 	enabled                               bool
 	late                                  bool // dataTopic already has records when it becomes tiered
@@ -153,6 +154,8 @@ func (sim *simulation) toggleTiering(*machine) bool {
 // pauseCopying sets remote.log.copy.disable until administerTiering resets it. The local retention
 // must then equal the total retention, which -2 selects.
 func (sim *simulation) pauseCopying(*machine) bool {
-	return sim.setConfigs(pick(sim.scheduler, dataTopic, trimmedTopic), copyDisableKey, "true",
+	topic := pick(sim.scheduler, dataTopic, trimmedTopic)
+	isSubmitted := sim.setConfigs(topic, copyDisableKey, "true",
 		localRetentionBytesKey, "-2", localRetentionMsKey, "-2")
+	return isSubmitted && sim.committed.Topic(topic) != nil // only a plan with retention has trimmedTopic
 }

@@ -190,7 +190,8 @@ func (sim *simulation) checkTiers(r *localReplica) {
 			want++
 		}
 	}
-	// Without its first snapshot, a log forgets the producers that have no local batch, as if they had expired.
+	// A fault that removes a file of the log may hit the producer snapshot at its start offset. The
+	// log then forgets the producers that have no local batch, as if they had expired.
 	if r.log.ProducerCount() < want && !r.stored.lostFile {
 		sim.failf("INV-S1: broker %d knows %d producers of %v, but %d wrote below its local log start offset %d",
 			id, r.log.ProducerCount(), r.Name, want, r.checkedStart)
@@ -225,6 +226,7 @@ func (sim *simulation) checkTiersSettled() error {
 		now := leader.broker.clock.Now()
 		log, _, ok := leader.tierLog()
 		uploadsDue := ok && len(log.Uploads(now)) > 0
+		// Records expire by age only if the clocks of other nodes confirm that it is that late.
 		retentionDue := ok && log.RetentionStart(now, leader.broker.clock.Confirms(now)) > log.Start
 		if uploadsDue || retentionDue {
 			return fmt.Errorf("%v has uploads or retention due", tp)

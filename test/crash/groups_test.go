@@ -210,7 +210,7 @@ func killUnderGroup(t *testing.T, classic bool, protocol ...kgo.Opt) {
 		if len(r.owner) < groupPartitions {
 			return false
 		}
-		r.Record(history.Event{Kind: history.Stable, Client: "admin", Group: r.group})
+		r.Record(history.Event{Kind: history.Calm, Client: "admin", Group: r.group})
 		return true
 	})
 	for _, cancel := range leave {

@@ -155,8 +155,8 @@ func (c *Cluster) Stop(id int) error {
 	return n.Stop(ctx)
 }
 
-// Restart kills the brokers, starts them with their data and waits until they serve clients. It fails
-// unless a majority of the cluster is then running.
+// Restart kills the brokers, starts them with their data and waits until they serve clients. Unless
+// a majority of the cluster would then be running, it fails and leaves them down.
 func (c *Cluster) Restart(ids ...int) error {
 	var nodes []*node
 	for _, id := range slices.Compact(slices.Sorted(slices.Values(ids))) {
@@ -169,7 +169,7 @@ func (c *Cluster) Restart(ids ...int) error {
 	for _, n := range nodes {
 		n.Kill()
 	}
-	if up := len(c.running()) + len(nodes); up <= len(c.nodes)/2 {
+	if up := len(c.running()) + len(nodes); up <= len(c.nodes)/2 { // a killed node is down at once
 		return fmt.Errorf("cannot restart with %d of %d brokers: pass the IDs of a majority to Restart",
 			up, len(c.nodes))
 	}

@@ -29,10 +29,16 @@ func newSockets(network env.Net) *sockets {
 // Listen retries for a while. If the test is starting a child process, that process holds a copy of
 // the port's previous listener between its fork and its exec.
 func (s *sockets) Listen(ctx context.Context, address string) (net.Listener, error) {
-	for deadline := time.Now().Add(10 * time.Second); ; <-time.After(5 * time.Millisecond) {
+	deadline := time.Now().Add(10 * time.Second)
+	for {
 		l, err := s.listenOnce(ctx, address)
 		if err == nil || s.isClosed() || time.Now().After(deadline) {
 			return l, err
+		}
+		select {
+		case <-ctx.Done():
+			return nil, err
+		case <-time.After(5 * time.Millisecond):
 		}
 	}
 }
@@ -90,6 +96,8 @@ func (s *sockets) Kill() {
 	s.mu.open = nil
 }
 
+// listener stays in sockets.mu.open after it is closed. Unlike connections, a process has only a
+// few.
 type listener struct {
 	net.Listener
 	sockets *sockets

@@ -16,10 +16,12 @@ import (
 // observerClient is the client name of the events for which the history itself queries a broker.
 const observerClient = "end"
 
+const retryBackoff = 10 * time.Millisecond
+
 // RecordFinalState records the state of topics at the end of a test: the bounds of each partition,
 // every record visible to a read_committed consumer, and the producers' batch headers. sourceOf
 // maps the value of a copied record to the value of its source; it is nil if no records were
-// copied.
+// copied. The logs must still start at offset 0.
 func (h *History) RecordFinalState(
 	ctx context.Context, address string, sourceOf func(value string) string, topics ...string,
 ) error {
@@ -64,7 +66,7 @@ func (h *History) recordBatches(ctx context.Context, address string, topics []st
 	}
 	defer client.Close()
 	ends, err := kadm.NewClient(client).ListEndOffsets(ctx, topics...)
-	if err != nil {
+	if err = errors.Join(err, ends.Error()); err != nil {
 		return err
 	}
 	metadata, err := kadm.NewClient(client).Metadata(ctx, topics...)
@@ -162,7 +164,8 @@ func (h *History) RecordBounds(ctx context.Context, address string, topics ...st
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	for {
-		if _, err := h.recordBounds(ctx, kadm.NewClient(client), topics); !kerr.IsRetriable(err) || ctx.Err() != nil {
+		_, err := h.recordBounds(ctx, kadm.NewClient(client), topics)
+		if !kerr.IsRetriable(err) || !sleep(ctx, retryBackoff) {
 			return err
 		}
 	}
@@ -205,10 +208,14 @@ func (h *History) RecordPositions(ctx context.Context, address, group, topic str
 	defer client.Close()
 	var from int64
 	var offsets kadm.OffsetResponses
-	for err = error(kerr.UnstableOffsetCommit); errors.Is(err, kerr.UnstableOffsetCommit) && ctx.Err() == nil; {
+	for {
 		from = Now()
-		if offsets, err = kadm.NewClient(client).FetchOffsets(kadm.RequireStable(ctx), group); err == nil {
+		offsets, err = kadm.NewClient(client).FetchOffsets(kadm.RequireStable(ctx), group)
+		if err == nil {
 			err = offsets.Error()
+		}
+		if !errors.Is(err, kerr.UnstableOffsetCommit) || !sleep(ctx, retryBackoff) {
+			break
 		}
 	}
 	if err != nil {

@@ -41,7 +41,7 @@ const (
 	Log      Kind = "log"      // a committed record in the final log: Location, Value, Source
 	Bounds   Kind = "bounds"   // Location has the last stable offset, Until the high watermark
 	Batch    Kind = "batch"    // a batch in the final log: Location, Until (exclusive end offset), Producer
-	Stable   Kind = "calm"     // faults have stopped and every partition should have an owner: Group
+	Calm     Kind = "calm"     // faults have stopped and every partition should have an owner: Group
 
 	// The events of share groups. All have Group and Location, and all but Drained have Value.
 
@@ -150,7 +150,9 @@ func (h *History) Record(events ...Event) {
 			e.From = e.To
 		}
 		if h.out != nil {
-			fmt.Fprintln(h.out, &e)
+			if _, err := fmt.Fprintln(h.out, &e); err != nil {
+				panic(err) // the rules would judge an incomplete history
+			}
 			continue
 		}
 		h.events = append(h.events, e)
@@ -165,7 +167,7 @@ func (h *History) Load(in io.Reader) error {
 		var e Event
 		if err := json.Unmarshal(lines.Bytes(), &e); err != nil {
 			if !lines.Scan() {
-				return nil
+				return lines.Err()
 			}
 			return fmt.Errorf("event %d: %w", n, err)
 		}

@@ -38,7 +38,7 @@ func validHistory() []Event {
 		{Kind: Send, Client: "copier-2", ID: "x", Txn: 2, Location: out(5), Value: "C", Result: OK},
 		{Kind: Commit, Client: "copier-2", Txn: 2, Group: "g", Generation: 2, Location: in(3), Result: OK},
 		{Kind: End, Client: "copier-2", ID: "x", Txn: 2, Result: OK},
-		{Kind: Stable, Client: "admin", Group: "g"},
+		{Kind: Calm, Client: "admin", Group: "g"},
 		{Kind: Revoke, Client: "copier-2", Group: "g", Location: in(0), Result: OK},
 
 		{Kind: Read, Client: "reader", Location: out(0), Value: "A"},
@@ -226,7 +226,7 @@ var mutations = []struct {
 		s.add(Event{Kind: Revoke, Client: "copier-1", Group: "g", Location: Location{"in", 0, 0}, Result: OK})
 	}},
 	{"INV-G2", "a partition has no member", func(s *editableHistory) {
-		s.add(Event{Kind: Stable, Group: "g"})
+		s.add(Event{Kind: Calm, Group: "g"})
 	}},
 	{"INV-G3", "a commit from an older generation is accepted", func(s *editableHistory) {
 		s.add(Event{

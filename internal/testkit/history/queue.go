@@ -32,7 +32,8 @@ func QueueBrokerConfig() []string {
 // DeadLetterTopic returns the name of the queue's dead-letter topic.
 func (q Queue) DeadLetterTopic() string { return "dlq." + q.Name }
 
-// Create creates the topics with three replicas and the given configs, and configures the group. It
+// Create creates the topics with three replicas, and configures the group. configs are those of the
+// queue's topic. The dead-letter topic shares only flush.messages, so that it is as durable. Create
 // can be repeated after an error.
 func (q Queue) Create(ctx context.Context, client *kgo.Client, configs map[string]*string) error {
 	deadLetterConfigs := map[string]*string{

@@ -192,7 +192,10 @@ func (m *member) OnBrokerRead(broker kgo.BrokerMetadata, key int16, _ int, _, _ 
 }
 
 // OnFetchRecordBuffered implements kgo.HookFetchRecordBuffered. The client does not say which fetch
-// returned the record, so the event starts with the earliest of those that were just answered.
+// returned the record, so the event starts with the earliest of those that were just answered. This
+// assumes that the client buffers the records of a response within decodingTimeMax, and before it
+// fetches from that broker again. Otherwise From is too late, and a rule may report a false
+// violation.
 func (m *member) OnFetchRecordBuffered(r *kgo.Record) {
 	const decodingTimeMax = 5 * time.Second
 	m.mu.Lock()

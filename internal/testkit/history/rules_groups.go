@@ -107,17 +107,19 @@ func checkSingleOwner(ix *index, report reportFunc) {
 	}
 }
 
+// checkEveryPartitionOwned knows only the partitions that were assigned at some time, because a
+// history does not list the partitions of a topic.
 func checkEveryPartitionOwned(ix *index, report reportFunc) {
-	for _, stable := range ix.byKind[Stable] {
+	for _, calm := range ix.byKind[Calm] {
 		last := map[Location]*Event{} // latest assignment per partition
 		for _, a := range ix.byKind[Assign] {
-			if a.Group == stable.Group && a.To < stable.From {
+			if a.Group == calm.Group && a.To < calm.From {
 				last[a.partition()] = a
 			}
 		}
 		for _, a := range last {
-			if ix.revokedBefore(a, stable) {
-				report("the partition was revoked and not reassigned", a, stable)
+			if ix.revokedBefore(a, calm) {
+				report("the partition was revoked and not reassigned", a, calm)
 			}
 		}
 	}
@@ -138,6 +140,8 @@ func checkGenerationFencing(ix *index, report reportFunc) {
 	}
 }
 
+// checkNoSkippedRecords counts the reads of all clients, because a Read event names no group.
+// Another consumer's read can therefore hide a skipped record.
 func checkNoSkippedRecords(ix *index, report reportFunc) {
 	read := map[Location]*Event{}
 	for _, e := range ix.byKind[Read] {

@@ -49,6 +49,8 @@ func (e *Event) queueRecord() queueRecord { return queueRecord{e.Group, e.Locati
 func checkNoLostDeliveries(ix *index, report reportFunc) {
 	outcomes := ix.byQueueRecord(Accept, DeadLetter)
 	history := ix.byQueueRecord(Deliver, Release, Reject)
+	// A Drained event says that the group has no unfinished records in the topic. Only the sends
+	// that were acknowledged took effect for certain, and have an offset.
 	for _, drained := range ix.byKind[Drained] {
 		for _, sent := range ix.byKind[Send] {
 			if sent.Topic != drained.Topic || !ix.tookEffect(sent) {

@@ -147,17 +147,19 @@ func checkDurableReads(ix *index, report reportFunc) {
 }
 
 func checkMonotonicBounds(ix *index, report reportFunc) {
-	last := map[Location]*Event{}
+	earlier := map[Location][]*Event{} // by partition
 	for _, e := range ix.byKind[Bounds] {
-		before := last[e.partition()]
 		if e.Offset > e.Until {
 			report("last stable offset above the high watermark", e)
 		}
-		isLaterRequest := before != nil && before.To < e.From
-		if isLaterRequest && (e.Offset < before.Offset || e.Until < before.Until) {
-			report("offset decreased", before, e)
+		for _, before := range slices.Backward(earlier[e.partition()]) {
+			hasDecreased := e.Offset < before.Offset || e.Until < before.Until
+			if before.To < e.From && hasDecreased {
+				report("offset decreased", before, e)
+				break
+			}
 		}
-		last[e.partition()] = e
+		earlier[e.partition()] = append(earlier[e.partition()], e)
 	}
 }
 

@@ -69,6 +69,7 @@ func checkNoUncommittedReads(ix *index, report reportFunc) {
 		if sent == nil || sent.Txn == 0 {
 			continue
 		}
+		// The commit point is the request to commit, whatever its result, or nil if there was none.
 		if end := ix.commitPoint(sent); end == nil || e.To < end.From {
 			report("read without a preceding commit", sent, e)
 		}
@@ -101,7 +102,8 @@ func checkProducerFencing(ix *index, report reportFunc) {
 
 // checkExactlyOnceCopy checks a workload that copies records to another topic. The Source of a copy
 // is the value of its original, and a Position event has the committed offset of a source
-// partition.
+// partition. A topic counts as a source only once it has a copy, and only the recorded positions
+// are checked.
 func checkExactlyOnceCopy(ix *index, report reportFunc) {
 	copies, sources := map[string]*Event{}, map[string]bool{}
 	last := map[[2]Location]*Event{} // by source and destination partition

@@ -39,7 +39,7 @@ func (p *Process[S]) run(ctx context.Context, e env.Env, program Program[S]) {
 }
 
 // AwaitReady waits until the server is serving, and returns it. It fails if the process or ctx ends
-// first.
+// first. For a process that became ready and has ended since, it may return either result.
 func (p *Process[S]) AwaitReady(ctx context.Context) (*S, error) {
 	select {
 	case <-p.ready:
