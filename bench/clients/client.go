@@ -34,6 +34,9 @@ func runClient(ctx context.Context, conn *loadgen.Conn, payload []byte, delay ti
 		return err
 	}
 	subscription := resp.(*kmsg.GetTelemetrySubscriptionsResponse)
+	if err := kerr.ErrorForCode(subscription.ErrorCode); err != nil {
+		return fmt.Errorf("get the telemetry subscription: %w", err)
+	}
 	req := &kmsg.PushTelemetryRequest{
 		ClientInstanceID: subscription.ClientInstanceID,
 		SubscriptionID:   subscription.SubscriptionID,

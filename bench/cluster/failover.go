@@ -46,7 +46,7 @@ func chooseVictim(ctx context.Context, c *subject.Cluster, client *kgo.Client, c
 
 // saturated counts leader changes while producers and busy processes compete with the nodes for the CPU.
 func (b *benchmark) saturated(ctx context.Context) error {
-	c := b.moldau() // also stops the Kafka cluster; nil if Moldau is not measured
+	c := b.stopAllButMoldau() // nil if Moldau is not measured
 	if c == nil {
 		return nil
 	}
@@ -93,10 +93,13 @@ func (b *benchmark) saturated(ctx context.Context) error {
 			time.Since(start).Round(time.Second), b.saturation, report.RecordsPerSecond())
 	}
 	after, err := sumEpochs(ctx, c, topic)
+	if err != nil {
+		return err
+	}
 	name := fmt.Sprintf("leader changes in %s with %d busy processes", b.saturation, b.busy)
 	// Each leader change raises an epoch. The target is at most 0 changes.
 	b.result.Metrics.AtMost(0, name, float64(after-before), "")
-	return errors.Join(err, deleteTopic(ctx, c, topic))
+	return deleteTopic(ctx, c, topic)
 }
 
 // sumEpochs returns the sum of the quorum's epoch and the leader epochs of a topic.

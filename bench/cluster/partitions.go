@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/bench/subject"
+	"github.com/twmb/franz-go/pkg/kerr"
 )
 
 // topicPartitionsMax is the size of the topics that make up the partitions workload.
@@ -18,7 +19,7 @@ const topicPartitionsMax = 5000
 // manyPartitions writes a record to each of many partitions, and measures the idle nodes and the
 // time from killing a broker until every partition's leader serves requests again.
 func (b *benchmark) manyPartitions(ctx context.Context) error {
-	c := b.moldau() // also stops the Kafka cluster; nil if Moldau is not measured
+	c := b.stopAllButMoldau() // nil if Moldau is not measured
 	if c == nil {
 		return nil
 	}
@@ -131,8 +132,14 @@ func measureElections(
 		for p := range int32(partitions) {
 			set.Add(topic, p)
 		}
-		if _, err := kadm.NewClient(client).ElectLeaders(ctx, kadm.ElectPreferredReplica, set); err != nil {
+		results, err := kadm.NewClient(client).ElectLeaders(ctx, kadm.ElectPreferredReplica, set)
+		if err != nil {
 			return 0, err
+		}
+		for p, result := range results[topic] {
+			if result.Err != nil && !errors.Is(result.Err, kerr.ElectionNotNeeded) {
+				return 0, fmt.Errorf("elect the preferred leader of %s-%d: %w", topic, p, result.Err)
+			}
 		}
 	}
 	time.Sleep(5 * time.Second) // lets the restarted node finish its background work

@@ -18,9 +18,12 @@ func (b *benchmark) restart(ctx context.Context) error {
 	var runs subject.Runs // samples and their median, by cluster name
 	err := b.repeat(func(c *subject.Cluster) error {
 		took, err := b.measureRollingRestart(ctx, c)
+		if err != nil {
+			return err
+		}
 		runs.Add(c.Name, took.Seconds())
 		fmt.Fprintf(b.progress, "rolling restart of %s: %v\n", c.Name, took)
-		return err
+		return nil
 	})
 	b.report("rolling restart", "s", &runs, 0.2, b.result.Metrics.AtMost)
 	return err
@@ -56,7 +59,7 @@ func (b *benchmark) measureRollingRestart(ctx context.Context, c *subject.Cluste
 			time.Sleep(tick)
 		}
 	})
-	time.Sleep(3 * time.Second)
+	time.Sleep(3 * time.Second) // the producer connects and reaches its rate
 	start := time.Now()
 	for _, node := range c.Nodes {
 		node.Stop()

@@ -131,10 +131,13 @@ func (b *benchmark) proxyRestarts(ctx context.Context) error {
 			return err
 		}
 		after, err := sumEpochs(ctx, c, topic)
+		if err != nil {
+			return err
+		}
 		name := fmt.Sprintf("leader changes in %d proxy restarts", b.restarts)
 		b.result.Metrics.AtMost(0, name, float64(after-before), "")
 		b.result.Metrics.Add("write stall during the proxy restarts", stall.Seconds(), "s")
-		return err
+		return nil
 	})
 }
 
@@ -142,7 +145,7 @@ func (b *benchmark) proxyRestarts(ctx context.Context) error {
 // nothing if Moldau is not measured.
 func (b *benchmark) withOwnCluster(ctx context.Context, name string, o subject.Options,
 	measure func(*subject.Cluster) error) error {
-	shared := b.moldau() // the cluster that the other workloads use
+	shared := b.stopAllButMoldau() // the cluster that the other workloads use
 	if shared == nil {
 		return nil
 	}

@@ -302,6 +302,13 @@ func (b *bench) tail(
 		Meter:    &meter,
 	})
 	failed := context.Cause(ctx)
+	select {
+	case <-stop:
+	default:
+		if concurrent != nil && failed == nil && err == nil {
+			failed = fmt.Errorf("the reader has not finished within %v", d)
+		}
+	}
 	cancel(nil)
 	<-done
 	if failed != nil {

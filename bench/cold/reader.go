@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/moldau/moldau/internal/loadgen"
@@ -36,7 +37,7 @@ type readStats struct {
 // runReader is the reader process. "consume RATE ADDRESS" consumes the cold topic from a broker,
 // and "plain RATE FILE..." reads files directly. RATE is in bytes per second; 0 is unlimited.
 func runReader(ctx context.Context, args []string, stdout io.Writer) error {
-	usageErr := fmt.Errorf("unknown command %q; see cold --help", args[0])
+	usageErr := fmt.Errorf("unknown command %q; see cold --help", strings.Join(args, " "))
 	if len(args) < 3 {
 		return usageErr
 	}

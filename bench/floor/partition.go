@@ -74,7 +74,8 @@ func (p *partition) end() int64 {
 }
 
 // region waits until offset exists or the deadline passes. It returns the position and length of up
-// to limit bytes, starting at the batch that contains offset, and the log end offset.
+// to limit bytes, starting at the batch that contains offset, and the log end offset. offset must
+// not be negative.
 func (p *partition) region(offset int64, limit int64, deadline time.Time) (pos, n, end int64) {
 	for {
 		p.mu.Lock()

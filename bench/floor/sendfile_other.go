@@ -10,6 +10,6 @@ import (
 
 // sendFile sends n bytes of f starting at pos, copying them through user space.
 func sendFile(c *net.TCPConn, f *os.File, pos, n int64) error {
-	_, err := io.Copy(c, io.NewSectionReader(f, pos, n))
+	_, err := io.CopyN(c, io.NewSectionReader(f, pos, n), n)
 	return err
 }

@@ -203,6 +203,7 @@ func (c *conn) setFrameSize(at int, more int64) {
 	binary.BigEndian.PutUint32(c.out[at:], uint32(int64(len(c.out)-at-4)+more))
 }
 
+// handleProduce always responds, so acks=0 is not supported.
 func (c *conn) handleProduce(version int16, body []byte) error {
 	p := &c.produce
 	if err := p.parse(version, body); err != nil {
@@ -243,6 +244,9 @@ func (c *conn) handleFetch(f *kmsg.FetchRequest, at int) error {
 		part, err := c.server.topics.partition([]byte(t.Topic), p.Partition)
 		if err != nil {
 			return err
+		}
+		if p.FetchOffset < 0 {
+			return fmt.Errorf("fetch has the negative offset %d", p.FetchOffset)
 		}
 		if len(t.Partitions) > 1 {
 			deadline = time.Time{}

@@ -115,7 +115,8 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 			}
 			for group := range joins {
 				for _, r := range []*row{classic, consumer} {
-					// join returns the time until each member of a new group has its partition.
+					// join returns the time until each member of a new group has its partition. It
+					// adds a suffix to the name for the consumer protocol.
 					elapsed, err := join(ctx, s.Endpoint, fmt.Sprintf("join-%d-%d", rep, group), o.members,
 						r == consumer)
 					if err != nil {

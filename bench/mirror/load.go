@@ -121,10 +121,17 @@ func (p *pair) deleteRecords(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		_, err = req.RequestWith(ctx, client)
+		resp, err := req.RequestWith(ctx, client)
 		client.Close()
 		if err != nil {
 			return err
+		}
+		for _, t := range resp.Topics {
+			for _, p := range t.Partitions {
+				if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
+					return fmt.Errorf("delete the records of %s-%d: %w", t.Topic, p.Partition, err)
+				}
+			}
 		}
 	}
 	return nil

@@ -93,7 +93,10 @@ func (b *bench) measure(ctx context.Context, c connector, size workload) (r resu
 		return r, fmt.Errorf("first copy: %w", err)
 	}
 	// One streamed change shows that the connector has stored the end of its first copy.
-	if err := errors.Join(t.insert(ctx, b.conn, 0, 0), t.consume(ctx, 1, nil /* visit */)); err != nil {
+	if err := t.insert(ctx, b.conn, 0, 0); err != nil {
+		return r, err
+	}
+	if err := t.consume(ctx, 1, nil /* visit */); err != nil {
 		return r, err
 	}
 	if err := t.stop(ctx, c); err != nil {
@@ -138,7 +141,8 @@ func (t *trial) finish(ctx context.Context, c connector) error {
 	return err
 }
 
-// catchUp starts the connector, and returns its cost until the topic has n more records.
+// catchUp starts the connector, and returns its cost until the topic has n more records. If the
+// connector has a process of its own, that is killed when ctx ends.
 func (t *trial) catchUp(ctx context.Context, c connector, n int) (spent cost, err error) {
 	process, err := c.start(ctx, t.table)
 	if err != nil {

@@ -129,10 +129,12 @@ func (s *session) startRabbit(ctx context.Context, dir string) (*broker, error) 
 		server.Stop()
 		portMapper.Kill()
 	}
-	if server.PID, err = readPID(filepath.Join(dir, "pid")); err != nil { // the command is a script
+	pid, err := readPID(filepath.Join(dir, "pid"))
+	if err != nil {
 		b.stop()
 		return nil, err
 	}
+	server.PID = pid // of the process to measure; signals go to the script that has started it
 	return b, nil
 }
 

@@ -115,7 +115,8 @@ func (l *load) measure(d time.Duration) (round, error) {
 	}, err
 }
 
-// sample returns the totals at the next report of the clients.
+// sample returns the totals at the oldest unread report of the clients. That is current only if the
+// reports have been read without a pause, so the calls of measure must follow each other directly.
 func (l *load) sample() (total round, err error) {
 	if total.records, err = l.nextCount(); err != nil {
 		return total, err

@@ -15,8 +15,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/bench/subject"
 	"github.com/moldau/moldau/internal/loadgen"
@@ -212,13 +212,13 @@ func measureListTopics(ctx context.Context, address string, o *options) (float64
 	var latencies []float64
 	for range max(o.Reps, 3) {
 		start := time.Now()
-		topics, err := kadm.NewClient(client).ListTopics(ctx)
+		resp, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, client) // kadm would use a cache
 		latencies = append(latencies, ms(time.Since(start)))
 		if err != nil {
 			return 0, err
 		}
 		n := 0
-		for _, t := range topics {
+		for _, t := range resp.Topics {
 			n += len(t.Partitions)
 		}
 		if n != o.idle {

@@ -155,8 +155,8 @@ func (a *application) cleanUp(ctx context.Context) error {
 			names = append(names, name)
 		}
 	}
-	_, err = a.admin.DeleteTopics(ctx, names...)
-	return err
+	deleted, err := a.admin.DeleteTopics(ctx, names...)
+	return errors.Join(err, deleted.Error())
 }
 
 // trailingMarkers is the number of transaction markers that may follow Kafka Streams' committed
@@ -194,6 +194,9 @@ func (a *application) awaitLag(ctx context.Context, enough func(left int64) bool
 // records produced by the committed input are included in the end offsets.
 func (a *application) lag(ctx context.Context, topics []string) (lag int64, err error) {
 	committed, err := a.admin.FetchOffsets(ctx, a.name)
+	if err == nil {
+		err = committed.Error()
+	}
 	if err != nil {
 		return 0, err
 	}

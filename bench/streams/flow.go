@@ -13,10 +13,10 @@ import (
 
 // flow is a workload that sends records through a topology and verifies the output.
 type flow struct {
-	topology    string
-	repartition string    // suffix of the repartition topic's name, if any
-	table       generator // makes the records that are preloaded into the second input topic; may be nil
-	in          generator // makes the records of the first input topic
+	topology          string
+	repartitionSuffix string    // follows the application ID in the name of the repartition topic, if any
+	table             generator // makes the records that are preloaded into the second input topic; may be nil
+	in                generator // makes the records of the first input topic
 	// tally sums up the output, from the last count of each key and the number of records.
 	tally func(results map[string]int64, records int) int64 // must equal the number of input records
 }
@@ -28,8 +28,8 @@ func (f flow) measure(ctx context.Context, t *trial) (m measurement, err error) 
 	if err != nil {
 		return nil, err
 	}
-	if f.repartition != "" {
-		topics = append(topics, t.name+f.repartition)
+	if f.repartitionSuffix != "" {
+		topics = append(topics, t.name+f.repartitionSuffix)
 	}
 	if f.table != nil {
 		if err := t.cluster.Fill(ctx, t.name+".with", f.table.batches(0, tableRows)); err != nil {
@@ -67,7 +67,7 @@ func (f flow) measure(ctx context.Context, t *trial) (m measurement, err error) 
 	}
 	m = measurement{peak: to.memory}
 	m.setCost(from, to, t.records)
-	return m, f.check(ctx, t, warmup+t.records)
+	return m, t.checkOutput(ctx, f.tally, warmup+t.records)
 }
 
 // fill produces records from (inclusive) to end (exclusive), and returns the time at which
@@ -89,8 +89,10 @@ func sumCounts(last map[string]int64, _ int) (n int64) {
 // countRecords is a tally function that returns the number of output records.
 func countRecords(_ map[string]int64, records int) int64 { return int64(records) }
 
-// check consumes the output topic and verifies that its tally equals want.
-func (f flow) check(ctx context.Context, t *trial, want int) error {
+// checkOutput consumes the output topic and verifies that its tally equals want.
+func (t *trial) checkOutput(
+	ctx context.Context, tally func(last map[string]int64, records int) int64, want int,
+) error {
 	last, records := make(map[string]int64), 0
 	err := t.readOutput(ctx, func(r *kgo.Record) {
 		records++
@@ -98,7 +100,7 @@ func (f flow) check(ctx context.Context, t *trial, want int) error {
 			last[string(r.Key)] = int64(binary.BigEndian.Uint64(r.Value))
 		}
 	})
-	if got := f.tally(last, records); err == nil && got != int64(want) {
+	if got := tally(last, records); err == nil && got != int64(want) {
 		return fmt.Errorf("the output of %s tallies to %d, expected %d", t.name, got, want)
 	}
 	return err

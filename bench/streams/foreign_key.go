@@ -28,12 +28,12 @@ func (foreignKey) measure(ctx context.Context, t *trial) (m measurement, err err
 	if err != nil {
 		return nil, err
 	}
-	rows := min(tableRows, t.records)
+	customerRows := min(tableRows, t.records)
 	warmup := t.records / 4
-	tables := newShop(rows)
+	tables := newShop(customerRows)
 	// sequence gives update n the key n, so each customer is written once. uniform picks random
 	// keys.
-	if err := errors.Join(t.cluster.Fill(ctx, topics[1], tables.customerUpdates(sequence, 0, rows)),
+	if err := errors.Join(t.cluster.Fill(ctx, topics[1], tables.customerUpdates(sequence, 0, customerRows)),
 		t.cluster.Fill(ctx, topics[0], tables.orderUpdates(0, warmup))); err != nil {
 		return nil, err
 	}
@@ -46,9 +46,9 @@ func (foreignKey) measure(ctx context.Context, t *trial) (m measurement, err err
 	if err := a.awaitCaughtUp(ctx, topics...); err != nil {
 		return nil, err
 	}
-	customerCount := t.records / (ordersPerCustomerWrite + 1)
-	orders := tables.orderUpdates(warmup, warmup+t.records-customerCount)
-	customers := tables.customerUpdates(uniform(rows), rows, rows+customerCount)
+	customerWrites := t.records / (ordersPerCustomerWrite + 1)
+	orders := tables.orderUpdates(warmup, warmup+t.records-customerWrites)
+	customers := tables.customerUpdates(uniform(customerRows), customerRows, customerRows+customerWrites)
 	// resources takes a snapshot of the time, the CPU time so far and the peak memory.
 	from, err := a.resources(t)
 	if err != nil {

@@ -33,10 +33,10 @@ func (j join) measure(ctx context.Context, t *trial) (m measurement, err error) 
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, a.cleanUp(ctx)) }()
-	var remaining int64
+	var remaining int64 // the lag at the end of the warm-up, which is what gets timed
 	// The warm-up is over when the lag of both topics together is at most t.records for each.
-	warm := func(now int64) bool {
-		remaining = now
+	warm := func(lag int64) bool {
+		remaining = lag
 		return remaining <= 2*int64(t.records)
 	}
 	if err := a.awaitLag(ctx, warm, topics...); err != nil {
@@ -55,7 +55,7 @@ func (j join) measure(ctx context.Context, t *trial) (m measurement, err error) 
 	}
 	m = measurement{peak: to.memory}
 	m.setCost(from, to, max(1, int(remaining))) // a small input may already be fully processed
-	return m, flow{tally: countRecords}.check(ctx, t, want)
+	return m, t.checkOutput(ctx, countRecords, want)
 }
 
 // expectedPairs returns the number of join results for the given number of records in each stream.

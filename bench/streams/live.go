@@ -88,6 +88,8 @@ func (failover) measure(ctx context.Context, t *trial) (m measurement, err error
 		err := pause(ctx, t.livePeriod()/3+rand.N(time.Second)) // at any time between two heartbeats
 		killed = time.Now()
 		victim.Kill()
+		// Another second of probes ensures that some need the victim's tasks. The result therefore
+		// cannot be below a second.
 		return errors.Join(err, pause(ctx, time.Second))
 	})
 	if err != nil {
@@ -206,9 +208,12 @@ type liveResults struct {
 // consume reads results until ctx is done or one is repeated.
 func (l *liveResults) consume(ctx context.Context, client *kgo.Client) error {
 	for ctx.Err() == nil {
-		records := client.PollFetches(ctx).Records()
+		fetches := client.PollFetches(ctx)
 		now := time.Now()
-		for _, r := range records {
+		if err := fetches.Err(); err != nil && ctx.Err() == nil {
+			return err
+		}
+		for _, r := range fetches.Records() {
 			l.mu.Lock()
 			_, repeated := l.received[string(r.Value)]
 			l.received[string(r.Value)] = now

@@ -20,11 +20,12 @@ const (
 	cpu       metric = "CPU s for a million records"
 	broker    metric = "broker CPU s for a million records"
 	peak      metric = "peak memory, MiB"
-	growth    metric = "peak memory, last quarter / second quarter"
-	seconds   metric = "s"
+	growth    metric = "peak memory, last quarter / second quarter" // of the run
+	seconds   metric = "s"                                          // from a restart to the first commit
 	stateless metric = "records/s without state"
 	windowed  metric = "records/s in windows"
 
+	// The time to process a backlog with two and with twelve months of event time.
 	twoMonths    metric = "s for two months"
 	twelveMonths metric = "s for twelve months"
 	slowdown     metric = "twelve months / two months"
@@ -135,6 +136,9 @@ func (r *result) row(workload, title string, m metric) *row {
 // checkTarget compares the medians with the target.
 func (r *row) checkTarget(goal target, absolute bool) {
 	v, unit := r.Median[libMoldau], ""
+	if _, isMeasured := r.Median[libMoldau]; !isMeasured {
+		return
+	}
 	if !absolute {
 		kafka := r.Median[libKafka]
 		if v == 0 || kafka == 0 {
@@ -151,7 +155,8 @@ func (r *row) checkTarget(goal target, absolute bool) {
 	r.Target = fmt.Sprintf("%s %s%s", sign, subject.FormatNumber(goal.value), unit)
 }
 
-// Failed reports whether a target was missed.
+// Failed reports whether a target was missed. Run also fails if there are Errors, which it has
+// printed already.
 func (r *result) Failed() bool {
 	return slices.ContainsFunc(r.Rows, func(x *row) bool { return (x.Pass != nil && !*x.Pass) || x.isBelowBaseline() })
 }

@@ -163,14 +163,14 @@ func runWorkload(
 	return compare(r, o, w, libraries, func(library string, s appConfig) (measurement, error) {
 		runs++
 		t := &trial{
-			programs:  p,
-			brokers:   b,
-			appConfig: s,
-			library:   library,
-			name:      fmt.Sprintf("%s-%s-%d", w.name, library, runs),
-			records:   o.records,
-			seconds:   o.seconds,
-			fullState: !o.Quick,
+			programs:      p,
+			brokers:       b,
+			appConfig:     s,
+			library:       library,
+			name:          fmt.Sprintf("%s-%s-%d", w.name, library, runs),
+			records:       o.records,
+			seconds:       o.seconds,
+			hasLargeState: !o.Quick, // the restore and takeover workloads build larger stores
 		}
 		timeout := 10 * time.Minute
 		if o.Quick {

@@ -19,7 +19,7 @@ type restore struct{}
 
 func (restore) measure(ctx context.Context, t *trial) (measurement, error) {
 	rows := 3_000_000
-	if t.fullState {
+	if t.hasLargeState {
 		rows = 5_000_000
 	}
 	rows = min(rows, 10*t.records) // shrinks only if -records is far below its default
@@ -88,14 +88,14 @@ func measureStartup(ctx context.Context, t *trial, rows int) (r resources, err e
 	}
 	r.broker -= brokerBefore
 	r.at = time.Time{}.Add(elapsed) // so that two results differ by their elapsed times
-	// The tally of the last counts in the output must equal the number of new words.
-	return r, flow{tally: func(last map[string]int64, outputRecords int) int64 {
-		n := sumCounts(last, outputRecords)
+	countNewWords := func(last map[string]int64, _ int) int64 {
+		n := sumCounts(last, 0 /* records, which it ignores */)
 		if rows > 0 {
 			n -= int64(len(last)) // subtract each word's restored count of 1
 		}
 		return n
-	}}.check(ctx, t, more)
+	}
+	return r, t.checkOutput(ctx, countNewWords, more)
 }
 
 // unknownPartitionTime is the offset metadata of Kafka Streams for a partition without records. It
@@ -142,7 +142,7 @@ const takeoverRecords = 100
 
 func (takeover) measure(ctx context.Context, t *trial) (m measurement, err error) {
 	rows := 256 << 10 // of 1 KiB each
-	if t.fullState {
+	if t.hasLargeState {
 		rows = 2 << 20
 	}
 	rows = min(rows, t.records)
@@ -179,7 +179,7 @@ func (takeover) measure(ctx context.Context, t *trial) (m measurement, err error
 	if err := a.run(); err != nil {
 		return nil, err
 	}
-	if err := a.awaitLag(ctx, func(now int64) bool { return now < lagAtKill }, in); err != nil {
+	if err := a.awaitLag(ctx, func(lag int64) bool { return lag < lagAtKill }, in); err != nil {
 		return nil, err
 	}
 	return measurement{seconds: time.Since(started).Seconds()}, nil

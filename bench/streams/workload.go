@@ -16,6 +16,7 @@ type workload struct {
 	spec        interface {
 		measure(ctx context.Context, t *trial) (measurement, error)
 	}
+	// targets are ratios to Kafka Streams, except for idleCPU and resumeTime, which are absolute.
 	targets []target
 	// moldauOnly is true if Kafka Streams has no equivalent or would take minutes. The targets are
 	// then absolute values instead of ratios.
@@ -28,12 +29,12 @@ type workload struct {
 type trial struct {
 	*programs // the compiled applications
 	*brokers
-	appConfig // the thread count and cache size
-	library   string
-	name      string // application ID
-	records   int    // number of records to measure
-	seconds   int    // duration of the soak workload
-	fullState bool   // build the large state stores, for which the targets are set
+	appConfig     // the thread count and cache size
+	library       string
+	name          string // application ID
+	records       int    // number of records to measure
+	seconds       int    // duration of the soak workload
+	hasLargeState bool   // build the large state stores, for which the targets are set
 }
 
 // generator returns record n of a topic and its partition.
@@ -52,17 +53,18 @@ var (
 )
 
 // workloads lists all workloads. A flow sends the generated records through a topology, and checks
-// that its tally of the output equals the number of input records.
+// that its tally of the output equals the number of input records. It has finished once it has also
+// consumed its repartition topic, whose name is the application ID and repartitionSuffix.
 var workloads = []workload{
 	{
 		name:    "count-zipf",
 		title:   "word count over 100,000 distinct words with a Zipf distribution (1.05)",
 		targets: countTargets,
 		spec: flow{
-			topology:    "count",
-			repartition: "-counts-repartition",
-			in:          lines(zipf(100_000)),
-			tally:       sumCounts,
+			topology:          "count",
+			repartitionSuffix: "-counts-repartition",
+			in:                lines(zipf(100_000)),
+			tally:             sumCounts,
 		},
 	},
 	{
@@ -70,10 +72,10 @@ var workloads = []workload{
 		title:   "word count over 1,000,000 distinct words with a uniform distribution",
 		targets: countTargets,
 		spec: flow{
-			topology:    "count",
-			repartition: "-counts-repartition",
-			in:          lines(uniform(1_000_000)),
-			tally:       sumCounts,
+			topology:          "count",
+			repartitionSuffix: "-counts-repartition",
+			in:                lines(uniform(1_000_000)),
+			tally:             sumCounts,
 		},
 	},
 	{
@@ -82,10 +84,10 @@ var workloads = []workload{
 			"20,000 records per second of event time",
 		targets: countTargets,
 		spec: flow{
-			topology:    "windows",
-			repartition: "-counts-repartition",
-			in:          lines(zipf(100_000)),
-			tally:       sumCounts,
+			topology:          "windows",
+			repartitionSuffix: "-counts-repartition",
+			in:                lines(zipf(100_000)),
+			tally:             sumCounts,
 		},
 	},
 	{
@@ -120,10 +122,10 @@ var workloads = []workload{
 		targets:    []target{atLeast(rate, 5)},
 		replicated: true,
 		spec: flow{
-			topology:    "count",
-			repartition: "-counts-repartition",
-			in:          lines(zipf(100_000)),
-			tally:       sumCounts,
+			topology:          "count",
+			repartitionSuffix: "-counts-repartition",
+			in:                lines(zipf(100_000)),
+			tally:             sumCounts,
 		},
 	},
 	{
@@ -163,7 +165,7 @@ var workloads = []workload{
 		name:       "failover",
 		title:      "the same with two processes and a standby of each task; one process is killed",
 		spec:       failover{},
-		targets:    []target{atMost(resumeTime, 3)},
+		targets:    []target{atMost(resumeTime, 3)}, // seconds
 		replicated: true,
 		untuned:    true,
 	},

@@ -165,8 +165,9 @@ func (c *Cluster) CPUTimes() ([]time.Duration, error) {
 	return times, nil
 }
 
-// RunTime returns the CPU time of the running threads of all nodes. Unlike CPUTimes, it is exact enough
-// for an idle cluster. It requires Linux.
+// RunTime returns the CPU time of the running threads of all nodes. Unlike CPUTimes, it is exact
+// enough for an idle cluster. It requires Linux. A thread that exits takes its time with it, so the
+// difference of two readings can be too low.
 func (c *Cluster) RunTime() (total time.Duration, err error) {
 	for _, n := range c.Nodes {
 		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", n.PID)) // the pattern is valid
@@ -175,6 +176,9 @@ func (c *Cluster) RunTime() (total time.Duration, err error) {
 		}
 		for _, path := range threads {
 			text, err := os.ReadFile(path)
+			if errors.Is(err, os.ErrNotExist) { // the thread has just exited
+				continue
+			}
 			if err != nil {
 				return 0, err
 			}

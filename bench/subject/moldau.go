@@ -43,7 +43,7 @@ func StartMoldau(binary, dir string, settings ...string) (*Moldau, error) {
 		return nil, err
 	}
 	if err := m.child.AwaitPort(m.Address, poll.Every(500*time.Microsecond).For(30*time.Second)); err != nil {
-		return nil, fmt.Errorf("start %s: %w", binary, err)
+		return nil, fmt.Errorf("start %s: %w", binary, err) // the process has exited or was killed
 	}
 	m.Opened = time.Since(m.Started)
 	return m, nil

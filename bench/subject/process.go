@@ -37,8 +37,16 @@ func (p *Process) start(command *exec.Cmd) error {
 	return nil
 }
 
-// Kill kills the process and waits for it to exit.
-func (p *Process) Kill() { p.child.Kill() }
+// Kill kills the process and waits for child to exit.
+func (p *Process) Kill() {
+	// A wrapper cannot pass SIGKILL on to the measured process.
+	if p.PID > 0 && p.PID != p.child.PID() && !p.child.HasExited() {
+		if measured, err := os.FindProcess(p.PID); err == nil {
+			_ = measured.Kill() // fails only if it has already exited
+		}
+	}
+	p.child.Kill()
+}
 
 // Stop sends SIGTERM, which the wrapper of Apache Kafka passes on to its JVM. It kills the process if
 // that has not exited after 40 seconds.

@@ -81,7 +81,8 @@ func (p *Proxy) Stop() {
 	p.running.Wait()
 }
 
-// Silence keeps the connections open, but forwards nothing until resume is called.
+// Silence forwards nothing until resume is called. It first waits for the writes in progress, so
+// the peers must be reading. A connection stays open unless one of its peers closes it.
 func (p *Proxy) Silence() (resume func()) {
 	p.gate.Lock()
 	return p.gate.Unlock

@@ -138,8 +138,12 @@ func (s *Subject) Launch(ctx context.Context) (err error) {
 	if err := s.start(command); err != nil {
 		return err
 	}
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
 	if ready != nil {
+		stopWatching := context.AfterFunc(ctx, s.child.Kill) // ends the read
 		line, _ := bufio.NewReader(ready).ReadString('\n')
+		stopWatching()
 		// The PID is the last of three words. Anything else means that the wrapper has failed.
 		f := strings.Fields(line)
 		if len(f) == 3 {
@@ -151,8 +155,6 @@ func (s *Subject) Launch(ctx context.Context) (err error) {
 			return fmt.Errorf("startup failed; output:\n%s", text)
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, startTimeout)
-	defer cancel()
 	exited := s.Exited()
 	go func() { // ends with ctx, at the end of Launch
 		select {

@@ -58,7 +58,8 @@ func newBatch(bytes int) (loadgen.Batch, error) {
 	return loadgen.NewBatch(0 /* records */, recordBytes, bytes, "none", loadgen.Payload("random", bytes))
 }
 
-// fill writes mib MiB to a topic in which each node leads at most one partition.
+// fill writes mib MiB to a topic. Each node must lead at most one of its partitions, because a
+// request has a batch for every partition of its leader, and the size counts one batch per request.
 func (b *benchmark) fill(ctx context.Context, topic string, mib int) error {
 	batch, err := newBatch(64 << 10)
 	if err != nil {

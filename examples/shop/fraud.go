@@ -58,6 +58,8 @@ func (d *fraudDetector) Process(
 		}
 		return d.trials.Put(p.Key, p.Value)
 	}
+	// A timer fires before its key gets a record with that event time or a later one, so a trial
+	// that is still stored is less than ten minutes older than p.
 	trial, tried, err := d.trials.Get(p.Key)
 	if tried && p.Value.Amount >= minLargeAmount {
 		c.Forward(streams.Record[string, suspicion]{

@@ -2,8 +2,8 @@
 //
 // They have three levels:
 //   - The tools that consume the files validate them.
-//   - A network runs the configuration that they produce as ordinary processes, each in a network
-//     namespace with its host name. That needs no privileges.
-//   - A machine runs Docker and a Kubernetes cluster with one node, in namespaces too. That needs root
-//     and Debian's package manager.
+//   - Ordinary processes run with the configuration that the files produce, each in a network
+//     namespace with its host name (type network). That needs no privileges.
+//   - Docker and a Kubernetes cluster with one node run in namespaces too (type machine). That needs
+//     root and Debian's package manager.
 package deploy

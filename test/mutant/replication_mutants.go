@@ -162,7 +162,7 @@ var replicationMutants = []mutant{
 	},
 	{
 		name:    "one-disk-decides",
-		bug:     "an ELR member is elected on the word of its own disk",
+		bug:     "an ELR member is elected without a second log that would reveal a silent loss in its own",
 		oldText: "len(filter(e.lastInSync, e.hasReported)) >= 2",
 		newText: "len(filter(e.lastInSync, e.hasReported)) >= 1",
 		tests:   simulated,
@@ -197,7 +197,7 @@ var replicationMutants = []mutant{
 	},
 	{
 		name:    "deposed-coordinator-ends-txn",
-		bug:     "a deposed coordinator takes the commit of a transaction that it has not seen for a retry",
+		bug:     "a deposed coordinator mistakes the commit of an unknown transaction for a retry",
 		oldText: "t.endV2(ticket, req)\n\t\t}\n\t\tt.proveLeadership()",
 		newText: "t.endV2(ticket, req)\n\t\t}",
 		tests:   []string{"TestDeposedCoordinatorGivesNoFinalResponse"},

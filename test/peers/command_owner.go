@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log"
 	"os"
-	"slices"
 )
 
 // CommandOwner stands in for testing.TB when a command, instead of a test, starts one of this
@@ -46,9 +45,12 @@ func (o *CommandOwner) TempDir() string {
 	return dir
 }
 
-// Close runs the cleanups.
+// Close runs each cleanup once, the latest first, even if one of them calls Fatal.
 func (o *CommandOwner) Close() {
-	for _, f := range slices.Backward(o.cleanups) {
-		f()
+	for len(o.cleanups) > 0 {
+		last := len(o.cleanups) - 1
+		cleanup := o.cleanups[last]
+		o.cleanups = o.cleanups[:last]
+		cleanup()
 	}
 }

@@ -87,7 +87,7 @@ func CheckPrerequisites() error {
 }
 
 // SkipOrFail ends a test that lacks a required tool. It fails the test if CI=true and skips it
-// otherwise.
+// otherwise. t is a testing.TB, or what a command uses in its place.
 func SkipOrFail(t Owner, err error) {
 	t.Helper()
 	if os.Getenv("CI") == "true" {

@@ -59,8 +59,9 @@ func toolFlags() ([]string, error) {
 	return flags, nil
 }
 
-// classArchive returns the path of a class data sharing archive (JEP 350) with the classes that each
-// of Kafka's tools loads at its start. It saves a third of a tool's CPU time.
+// classArchive returns the path of a class data sharing archive (JEP 350) with the classes that
+// each of Kafka's tools loads at its start. It saves a third of a tool's CPU time. classPath has
+// two entries: a wildcard for all jars, and the directory with the logging configuration.
 func classArchive(classPath string) (string, error) {
 	const name = "tools.jsa"
 	// An archive is made from jars alone, and is valid for any class path that starts with them.

@@ -12,7 +12,8 @@ import (
 const keycloakVersion = "26.7.3"
 
 // StartKeycloak runs Keycloak with an in-memory database until the test ends. realm is the JSON
-// export of a realm with the given name. It returns the issuer URL of that realm.
+// export of a realm with the given name. It returns the issuer URL of that realm. Concurrent tests
+// share the installation, so they need different names.
 func StartKeycloak(t testing.TB, name string, realm []byte) (issuer string) {
 	t.Helper()
 	if err := CheckPrerequisites(); err != nil {
@@ -31,9 +32,11 @@ func StartKeycloak(t testing.TB, name string, realm []byte) (issuer string) {
 	if err := os.MkdirAll(imports, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(filepath.Join(imports, name+"-realm.json"), realm, 0o644); err != nil {
+	realmFile := filepath.Join(imports, name+"-realm.json")
+	if err := os.WriteFile(realmFile, realm, 0o644); err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(func() { _ = os.Remove(realmFile) }) // otherwise later runs would import it too
 	port, err := freePort()
 	if err != nil {
 		t.Fatal(err)

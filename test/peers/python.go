@@ -11,7 +11,8 @@ import (
 )
 
 // Python returns the interpreter of a cached virtual environment that has the PyPI packages listed
-// in the requirements file. pipFlags are passed to `pip install`.
+// in the requirements file. pipFlags are passed to `pip install`. The cache is keyed by the file
+// alone, so all calls with one file must pass the same flags.
 func Python(t testing.TB, requirements string, pipFlags ...string) string {
 	t.Helper()
 	base, err := exec.LookPath("python3")

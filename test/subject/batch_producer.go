@@ -2,6 +2,7 @@ package subject
 
 import (
 	"context"
+	"fmt"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -31,8 +32,12 @@ func NewBatchProducer(t testing.TB, address string, opts ...kgo.Opt) *BatchProdu
 }
 
 // ProduceBatch writes records as one batch and waits for the acknowledgement. They must belong to
-// one partition and fit into a batch.
+// one partition and fit into a batch. After a record has failed before the flush, later calls may
+// split their batches.
 func (p *BatchProducer) ProduceBatch(ctx context.Context, records ...*kgo.Record) error {
+	if len(records) > batchRecordsMax {
+		return fmt.Errorf("a batch of %d records exceeds the limit of %d", len(records), batchRecordsMax)
+	}
 	results := make(chan error, len(records))
 	for _, r := range records {
 		p.Produce(ctx, r, func(_ *kgo.Record, err error) { results <- err })

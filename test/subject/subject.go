@@ -258,7 +258,7 @@ func (b *Broker) startProcess() error {
 	}
 	b.process = started
 	if err := b.process.AwaitPort(b.Address, poll.Every(2*time.Millisecond).For(startTimeout)); err != nil {
-		return fmt.Errorf("start moldau: %w:\n%s", err, b.output.Tail())
+		return fmt.Errorf("start moldau: %w:\n%s", err, b.output.Tail()) // it has exited or was killed
 	}
 	return nil
 }

@@ -90,8 +90,8 @@ func run(ctx context.Context, args []string) (err error) {
 	return app.Run(ctx)
 }
 
-// build returns the named topology. It reads the topic NAME.in, joins it with NAME.with if it has a
-// join, and writes NAME.out.
+// build returns the named topology. It reads the topic NAME.in, and joins it with NAME.with if it
+// has a join. All but "table" write NAME.out.
 func build(topology, name string) (*streams.Topology, error) {
 	b := streams.NewBuilder()
 	in := name + ".in"
@@ -133,6 +133,8 @@ func build(topology, name string) (*streams.Topology, error) {
 		streams.LeftJoin(events, hourlyRecords, streams.Within(time.Hour, streams.Grace(24*time.Hour)),
 			func(event string, hourly streams.Opt[string]) string { return event + " " + hourly.String() }).To(out)
 	case "soak":
+		// Windows and a join, whose state must expire, show whether memory grows in a long run. The
+		// counts go to NAME.counts.
 		orders := streams.Source(b, in, serde.String, serde.String)
 		payments := streams.Source(b, with, serde.String, serde.String)
 		articles := streams.GroupBy(orders, func(_, article string) string { return article })

@@ -73,18 +73,18 @@ func (r *results) perEvent() {
 		b.Price = b.Price * eurosPer1000Dollars / 1000
 		r.add(1, b.Auction, b)
 	}
-	for _, sold := range r.Auctions {
-		seller := r.Persons[sold.Seller]
-		if sold.Category == wantedCategory && slices.Contains([]string{"OR", "ID", "CA"}, seller.State) {
+	for _, auction := range r.Auctions {
+		seller := r.Persons[auction.Seller]
+		if auction.Category == wantedCategory && slices.Contains([]string{"OR", "ID", "CA"}, seller.State) {
 			r.add(3, seller.ID, nexmark.Offer{
-				Auction: sold.ID,
+				Auction: auction.ID,
 				Name:    seller.Name,
 				City:    seller.City,
 				State:   seller.State,
 			})
 		}
-		if sold.At/windowSize == seller.At/windowSize {
-			r.add(8, seller.ID, nexmark.Newcomer{Name: seller.Name, Auction: sold.ID})
+		if auction.At/windowSize == seller.At/windowSize {
+			r.add(8, seller.ID, nexmark.Newcomer{Name: seller.Name, Auction: auction.ID})
 		}
 	}
 }

@@ -48,7 +48,8 @@ func fillQueue(ctx context.Context, q queue, n int64) error {
 	})
 }
 
-// flow produces and consumes until ctx ends or a client fails.
+// flow produces and consumes until a client fails or ctx ends, and returns an error in both cases.
+// It prints the total of acknowledged records every reportInterval, for bench/queues to read.
 func flow(ctx context.Context, q queue, consumers int) error {
 	var acknowledged atomic.Int64
 	ended := make(chan error, consumers+1)

@@ -59,7 +59,7 @@ func (q rabbitQueue) consume(ctx context.Context, acknowledged *atomic.Int64) er
 			return err
 		}
 		deliveries, err := channel.ConsumeWithContext(ctx, q.name, "" /* consumer */, false, /* autoAck */
-			false /* exclusive */, false /* noLocal */, false /* noWait */, nil)
+			false /* exclusive */, false /* noLocal */, false /* noWait */, nil /* args */)
 		if err != nil {
 			return err
 		}
