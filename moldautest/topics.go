@@ -75,7 +75,7 @@ func (c *Cluster) Consume(t testing.TB, topic string, n int) []*kgo.Record {
 		if ctx.Err() != nil {
 			check(t, fmt.Errorf("timed out with %d of %d records of topic %s", len(records), n, topic))
 		}
-		// The client keeps fetching after an error, such as that of a broker which a test has killed.
+		// Errors are ignored, because a test may have killed a broker. The client keeps fetching.
 		records = append(records, client.PollRecords(ctx, n-len(records)).Records()...)
 	}
 	return records

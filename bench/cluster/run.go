@@ -187,7 +187,8 @@ func (b *benchmark) report(
 	}
 }
 
-// stopAllButMoldau returns the Moldau cluster and stops the others, or returns nil if it is not measured.
+// stopAllButMoldau returns the Moldau cluster and stops the others, or returns nil if it is not
+// measured.
 func (b *benchmark) stopAllButMoldau() (found *subject.Cluster) {
 	for _, c := range b.clusters {
 		if c.Name == "moldau" {

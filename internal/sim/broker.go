@@ -40,7 +40,7 @@ type broker struct {
 	transactions  *coordinator.Coordinator[*txn.Transactions, txn.Record]
 	shareStates   *coordinator.Coordinator[*sharestate.States, schema.ShareRecord]
 	shareSequence int64       // of its latest request to the share coordinator
-	markers       markerPause // keeps transactions from ending while another cluster reads offsets to copy
+	markers       markerPause // holds back markers, so that a snapshot of all offsets splits no transaction
 
 	directory *partition.Directory
 	flusher   *partition.Flusher // never run: each replica schedules its own syncs as events

@@ -136,8 +136,7 @@ func (sim *simulation) measure(name string, operation func()) cost {
 func (sim *simulation) createOneTopic() {
 	name := fmt.Sprintf("topic-%d", sim.committed.TopicCount())
 	sim.submit(&kmsg.CreateTopicsRequest{
-		Version: 7,
-		Topics:  []kmsg.CreateTopicsRequestTopic{{Topic: name, NumPartitions: 1, ReplicationFactor: 3}},
+		Topics: []kmsg.CreateTopicsRequestTopic{{Topic: name, NumPartitions: 1, ReplicationFactor: 3}},
 	})
 	sim.awaitAllBrokers(func(im *metadata.Image) bool { return im.Topic(name) != nil })
 }

@@ -120,7 +120,7 @@ func (sim *simulation) createTopics() {
 			Value: kmsg.StringPtr("1"),
 		})
 	}
-	request := &kmsg.CreateTopicsRequest{Version: 7}
+	request := &kmsg.CreateTopicsRequest{}
 	add := func(name string, partitions int) {
 		request.Topics = append(request.Topics, kmsg.CreateTopicsRequestTopic{
 			Topic:             name,

@@ -53,8 +53,8 @@ func (t *Topic) PlanTakeover(owners *schema.Owners, c Claimant, force bool) *Tak
 	switch holder, isClaimed := tier.Holder(owners, t.ID); {
 	case !isClaimed:
 		// Either the topic has no objects yet, or a release without claims has written them. If the
-		// claimant is a copy, its original may still run and tier the topic later, so that cluster's
-		// heartbeats are watched.
+		// claimant is a copy, its original may still run and tier the topic later, so the
+		// original's heartbeats are watched.
 		ownership.Former = tier.Former(owners, c.Original)
 		// Objects without a claim may be anyone's, so the original's heartbeats count only if there
 		// are no objects.
