@@ -91,5 +91,5 @@ func joinBacklog(ctx context.Context, t *trial, months int) (_ time.Duration, er
 	second.Stop()
 	// The check counts the output. Each left record joins the right records of the hours before and
 	// after it.
-	return elapsed, flow{tally: countRecords}.check(ctx, t, 2*records)
+	return elapsed, t.checkOutput(ctx, countRecords, 2*records)
 }

@@ -80,5 +80,5 @@ func (soak) measure(ctx context.Context, t *trial) (m measurement, err error) {
 		m[growth] = float64(peaks[3]) / float64(peaks[1])
 	}
 	// The join must have written one result for each pair of input records.
-	return m, flow{tally: countRecords}.check(ctx, t, records)
+	return m, t.checkOutput(ctx, countRecords, records)
 }
