@@ -85,12 +85,9 @@ func (c *txnIndexChecker) observe(b record.Batch) {
 // It describes the first mismatch, or returns "".
 func (c *txnIndexChecker) findMismatch(list []commitlog.AbortedTxn) string {
 	// An entry has the first offset of an aborted transaction, and as Last the offset of its
-	// marker.
+	// marker. ReadAborted has rejected an index in which two entries have the same one.
 	indexed := make(map[moldau.Offset]commitlog.AbortedTxn, len(list))
 	for _, a := range list {
-		if _, isRepeated := indexed[a.Last]; isRepeated {
-			return fmt.Sprintf("two entries refer to the abort marker at offset %d", a.Last)
-		}
 		indexed[a.Last] = a
 	}
 	for _, m := range c.markers {
