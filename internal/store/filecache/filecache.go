@@ -94,7 +94,11 @@ func (c *Cache) evict() bool {
 	if victim == nil && dirty != nil {
 		dirty.syncAcquired()
 		dirty.Release()
-		victim, _ = c.pickVictim()
+		var otherDirty *File
+		victim, otherDirty = c.pickVictim()
+		if otherDirty != nil {
+			otherDirty.Release() // one sync per call is enough
+		}
 	}
 	if victim == nil {
 		return dirty != nil // it is clean now, so a later call can evict it

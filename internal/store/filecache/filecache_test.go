@@ -285,3 +285,20 @@ func TestNoAllocations(t *testing.T) {
 		t.Errorf("%v allocations", n)
 	}
 }
+
+// The search for a victim after a sync may end at another file with unsynced writes.
+func TestEvictionAmongManyUnsyncedFilesKeepsNoReference(t *testing.T) {
+	c, list := createFiles(t, memfs.New(), 0, 3*scanMax)
+	for _, f := range list {
+		if _, err := f.WriteAt([]byte{1}, 0); err != nil {
+			t.Fatal(err)
+		}
+		f.used.Store(false)
+	}
+	c.cache.evict()
+	for _, f := range list {
+		if !f.Drop() {
+			t.Error("file is still referenced:", f.Name())
+		}
+	}
+}
