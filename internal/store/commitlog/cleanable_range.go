@@ -52,8 +52,7 @@ func (l *Log) FirstDirty() moldau.Offset { return moldau.Offset(l.firstDirty.Loa
 
 // publishFirstOpenTxn updates firstOpenTxn, the first offset of the oldest open transaction, or
 // MaxInt64 if there is none. Appends call it before a transaction's first batch becomes visible and
-// after its marker does. A flush that reads firstOpenTxn and then the log end therefore covers the
-// markers of all transactions that began earlier.
+// after its marker does. beginFlush relies on that order.
 func (l *Log) publishFirstOpenTxn() {
 	first := moldau.Offset(math.MaxInt64)
 	if open := l.producers.open; len(open) > 0 {

@@ -153,14 +153,17 @@ func (l *Log) flushLocked() (err error) {
 
 // beginFlush captures the state that a subsequent sync covers.
 func (l *Log) beginFlush() pendingFlush {
+	// Appends go on meanwhile, so the order of the reads matters. A transaction that began below
+	// endBefore is either included in firstOpenTxn, or has its marker below f.end.
+	endBefore := l.End()
+	firstOpenTxn := moldau.Offset(l.firstOpenTxn.Load()) // MaxInt64 if none is open
 	f := pendingFlush{
-		durableTxnEnd: moldau.Offset(l.firstOpenTxn.Load()), // where the oldest open transaction begins
+		durableTxnEnd: min(firstOpenTxn, endBefore),
 		bytesAppended: l.bytesAppended.Load(),
 		view:          l.view.Load(),
 		dirDirty:      l.dirDirty.Swap(false),
 	}
 	f.end = f.view.tail.end().next
-	f.durableTxnEnd = min(f.durableTxnEnd, f.end)
 	return f
 }
 
