@@ -27,8 +27,9 @@ type cleanedSegment struct {
 	yield       func()       // lets other work use the CPU
 	aborted     []AbortedTxn // the transaction index of the output
 
-	pinned   bool // the files are held open until they have their final names
-	swapStep int  // completed steps of swapFiles, from which a retry continues
+	pinned        bool // the files are held open until they have their final names
+	swapStep      int  // completed steps of swapFiles, from which a retry continues
+	awaitsDirSync bool // the current step has renamed the log file, and must only sync the directory
 }
 
 // cleanedSyncBytes is the number of bytes between syncs of a cleaned segment. One large sync would
@@ -329,9 +330,17 @@ func (c *cleanedSegment) swapFiles() error {
 	return nil
 }
 
+// rename durably changes the extension of the log file. It may be retried after a transient error.
 func (c *cleanedSegment) rename(from, to string) error {
-	if err := c.log.fsys.Rename(c.seg.path+from, c.seg.path+to); err != nil {
-		return WrapTransient(err)
+	if !c.awaitsDirSync {
+		if err := c.log.fsys.Rename(c.seg.path+from, c.seg.path+to); err != nil {
+			return WrapTransient(err)
+		}
+		c.awaitsDirSync = true
 	}
-	return transientIfOutOfDescriptors(c.log.fsys.SyncDir(c.log.dir))
+	if err := c.log.fsys.SyncDir(c.log.dir); err != nil {
+		return transientIfOutOfDescriptors(err)
+	}
+	c.awaitsDirSync = false
+	return nil
 }

@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"slices"
+	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -306,5 +308,31 @@ func TestDeletedSegmentsWaitForTheCheckpoint(t *testing.T) {
 				t.Errorf("the log begins at %d, %v", w.log.Start(), w.log.Corruption())
 			}
 		})
+	}
+}
+
+// A swap continues after the directory could not be opened for the sync that follows a rename.
+func TestSwapIsRetriedAfterItsRename(t *testing.T) {
+	for _, ext := range []string{".log.cleaned", ".log.swap"} {
+		w := newCompactionHarness(t, 300)
+		for range 12 {
+			w.appendKeyed(t, 0, "a", 100)
+		}
+		must(t, w.flush(nil))
+		isRenamed := false
+		w.fs.SetHook(func(op memfs.Op) error {
+			isRenamed = isRenamed || (op.Kind == "rename" && strings.HasSuffix(op.Name, ext))
+			if isRenamed && op.Kind == "syncdir" {
+				return syscall.EMFILE
+			}
+			return nil
+		})
+		if err := w.runPass(w.log.RecoveryPoint(), 1000, func() error { return nil }); !errors.Is(err, ErrNoFiles) {
+			t.Fatalf("%s: the pass returned %v, want ErrNoFiles", ext, err)
+		}
+		w.fs.SetHook(nil)
+		if err := w.log.DeleteObsoleteFiles(w.now, w.log.Start()); err != nil {
+			t.Errorf("%s: %v", ext, err)
+		}
 	}
 }
