@@ -1,6 +1,7 @@
 package commitlog
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -42,10 +43,11 @@ func (l *Log) Scrub(in *Inspector, from moldau.Offset) (ScrubResult, bool, error
 		if l.closed.Load() || !slices.Contains(l.view.Load().segs, s) {
 			bad, err = nil, nil // f may be another file, or may have been truncated
 		}
-		// An aborted scrub does not clear earlier findings.
-		if err == nil || s.corruptRanges.Load() == nil || len(bad) > len(*s.corruptRanges.Load()) {
-			s.corruptRanges.Store(&bad)
+		known := bad
+		if earlier := s.corruptRanges.Load(); err != nil && earlier != nil {
+			known = mergeCorruptRanges(*earlier, bad) // an aborted scrub clears no earlier finding
 		}
+		s.corruptRanges.Store(&known)
 		for _, corrupt := range bad {
 			res.Corruptions = append(res.Corruptions, Corruption{
 				Offset:          corrupt.Offset,
@@ -58,6 +60,14 @@ func (l *Log) Scrub(in *Inspector, from moldau.Offset) (ScrubResult, bool, error
 		return res, true, errors.Join(err, f.Close())
 	}
 	return ScrubResult{}, false, nil
+}
+
+// mergeCorruptRanges returns the ranges of both lists in ascending order. Of two that begin at the
+// same byte, it keeps the one from found.
+func mergeCorruptRanges(earlier, found []CorruptRange) []CorruptRange {
+	all := slices.Concat(found, earlier)
+	slices.SortStableFunc(all, func(a, b CorruptRange) int { return cmp.Compare(a.From, b.From) })
+	return slices.CompactFunc(all, func(a, b CorruptRange) bool { return a.From == b.From })
 }
 
 func scrubFile(in *Inspector, f env.File, s *segment, size int64) (found []CorruptRange, err error) {

@@ -3,6 +3,7 @@ package commitlog_test
 import (
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
@@ -86,5 +87,41 @@ func TestScrubOfChangingSegment(t *testing.T) {
 		if !ok || err != nil || len(res.Corruptions) > 0 {
 			t.Errorf("%s: %+v, %v, %v", name, res, ok, err)
 		}
+	}
+}
+
+// An aborted scrub keeps an earlier finding that it did not reach, however much it has found.
+func TestAbortedScrubKeepsLaterFindings(t *testing.T) {
+	fsys := memfs.New()
+	l := open(t, Options{FS: fsys, Now: time.Now, Dir: dir, Config: DefaultConfig()})
+	b := batch(t, 1, 1000, 100)
+	for range 7 {
+		_, err := l.Append(b, 0)
+		requireNoError(t, err)
+	}
+	corrupt := func(offset int) {
+		editFile(t, fsys, firstLog, func(file []byte) []byte { file[(offset+1)*len(b)-10] ^= 1; return file })
+	}
+	corrupt(6)
+	_, _, err := l.Scrub(&Inspector{}, 0)
+	requireNoError(t, err)
+
+	corrupt(0)
+	corrupt(2)
+	valid := 0
+	stopAtSecond := func(int64) error {
+		valid++
+		if valid == 2 {
+			return errors.New("the broker stops")
+		}
+		return nil
+	}
+	if res, _, err := l.Scrub(&Inspector{Read: stopAtSecond}, 0); err == nil || len(res.Corruptions) != 2 {
+		t.Fatalf("the aborted scrub returned %+v, %v", res, err)
+	}
+	r, err := l.Read(6, 1, l.End(), true)
+	requireNoError(t, err)
+	if _, err := r.TrimAtCorruption(); !errors.Is(err, ErrCorrupt) {
+		t.Errorf("read of the last batch: %v, want ErrCorrupt", err)
 	}
 }
