@@ -56,6 +56,7 @@ func (s *scanner) peek(n int) ([]byte, error) {
 	if cap(s.buf) < want {
 		s.buf = make([]byte, want)
 	}
+	s.buf = s.buf[:0] // a read that fails may have overwritten a part of it
 	b, err := readUpTo(s.file, s.buf[:want], s.pos)
 	if err != nil {
 		return nil, err

@@ -1,0 +1,38 @@
+package commitlog_test
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"slices"
+	"syscall"
+	"testing"
+
+	"github.com/moldau/moldau/internal/proto/record"
+	. "github.com/moldau/moldau/internal/store/commitlog"
+)
+
+// firstReadsOnly fails each read beyond byte 0, after it has overwritten the buffer.
+type firstReadsOnly struct{ io.ReaderAt }
+
+func (r firstReadsOnly) ReadAt(p []byte, off int64) (int, error) {
+	if off > 0 {
+		clear(p)
+		return 0, syscall.EIO
+	}
+	return r.ReaderAt.ReadAt(p, off)
+}
+
+func TestFailedReadIsNotCorruption(t *testing.T) {
+	b := batch(t, 1, 1000, 300<<10) // larger than the read buffer
+	b.SetLeaderEpoch(1)             // a new epoch makes the inspector read the next header first
+	file := slices.Concat(b, b)
+	valid := 0
+	onValid := func(int64, record.Batch) error { valid++; return nil }
+	onCorrupt := func(r CorruptRange) error { return errors.New(r.Reason) }
+	var in Inspector
+	_, _, err := in.Segment(firstReadsOnly{bytes.NewReader(file)}, int64(len(file)), 0, 0, onValid, onCorrupt)
+	if valid != 1 || !errors.Is(err, syscall.EIO) {
+		t.Errorf("got %d valid batches and %v, want 1 and the error of the read", valid, err)
+	}
+}
