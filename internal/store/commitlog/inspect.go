@@ -271,7 +271,7 @@ func readEntries[E interface {
 		}
 		list = append(list, convert(base, e))
 	}
-	if len(list) == 1 && e == zero && len(b) > e.size() { // preallocated and still empty
+	if len(list) == 1 && len(b) > e.size() && e.parse(b) == zero { // preallocated and still empty
 		list = nil
 	}
 	return list, nil

@@ -8,6 +8,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/proto/record"
 	. "github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -34,5 +36,20 @@ func TestFailedReadIsNotCorruption(t *testing.T) {
 	_, _, err := in.Segment(firstReadsOnly{bytes.NewReader(file)}, int64(len(file)), 0, 0, onValid, onCorrupt)
 	if valid != 1 || !errors.Is(err, syscall.EIO) {
 		t.Errorf("got %d valid batches and %v, want 1 and the error of the read", valid, err)
+	}
+}
+
+func TestReadPreallocatedIndex(t *testing.T) {
+	for entries := range 3 {
+		file := make([]byte, 80)
+		for i := range entries {
+			file[8*i+7] = byte(100 + i) // the position
+		}
+		fsys := memfs.New()
+		requireNoError(t, fsys.MkdirAll("/t-0"))
+		requireNoError(t, env.WriteFile(fsys, "/t-0", FileName(0, ".index"), file))
+		if list, err := ReadIndex(fsys, "/t-0/"+FileName(0, ".index")); err != nil || len(list) != entries {
+			t.Errorf("got %v, %v; want %d entries", list, err, entries)
+		}
 	}
 }
