@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -51,5 +52,18 @@ func TestReadPreallocatedIndex(t *testing.T) {
 		if list, err := ReadIndex(fsys, "/t-0/"+FileName(0, ".index")); err != nil || len(list) != entries {
 			t.Errorf("got %v, %v; want %d entries", list, err, entries)
 		}
+	}
+}
+
+func TestRebuildTxnIndexesReportsAnUnreadableSnapshot(t *testing.T) {
+	w := newClosedLog(t, DefaultConfig())
+	w.fs.SetHook(func(op memfs.Op) error {
+		if op.Kind == "open" && strings.HasSuffix(op.Name, FileName(0, ".snapshot")) {
+			return syscall.EIO
+		}
+		return nil
+	})
+	if err := RebuildTxnIndexes(w.fs, dir); !errors.Is(err, syscall.EIO) {
+		t.Errorf("got %v, want the error of the read", err)
 	}
 }

@@ -68,8 +68,13 @@ func RebuildTxnIndexes(fsys env.FS, dir string) error {
 		}
 		segs = append(segs, s)
 	}
-	if _, err := l.readSnapshot(segs[0].base); err == nil {
-		l.snapshots = append(l.snapshots, segs[0].base) // transactions may have begun in the remote log
+	// Only this snapshot knows the transactions that began in the remote log. If it is missing or
+	// invalid, they are indexed from their first local batch.
+	switch _, err := l.readSnapshot(segs[0].base); {
+	case err == nil:
+		l.snapshots = append(l.snapshots, segs[0].base)
+	case !isSnapshotLost(err):
+		return err
 	}
 	// Replaying the producer state from the first segment on rewrites the transaction indexes.
 	ignoreNote := func(string, ...any) {}
