@@ -255,3 +255,13 @@ func TestRecoveryReportsProgress(t *testing.T) {
 		t.Errorf("progress for %d segments: %v", segments, reported)
 	}
 }
+
+func TestOpenWithUncleanPath(t *testing.T) {
+	o := options(t)
+	o.Dir = t.TempDir() + "/./pageviews-0"
+	l := open(t, o)
+	defer l.Discard()
+	if l.Dir() != o.Dir {
+		t.Errorf("the directory is %s, want %s", l.Dir(), o.Dir)
+	}
+}

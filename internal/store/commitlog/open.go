@@ -92,7 +92,12 @@ func newLog(o Options) *Log {
 }
 
 // sharePath makes l.dir a substring of the active segment's path, which saves memory per partition.
-func (l *Log) sharePath() { l.dir = l.view.Load().active().path[:len(l.dir)] }
+func (l *Log) sharePath() {
+	// The segment's path has been cleaned, so it need not begin with l.dir.
+	if path := l.view.Load().active().path; strings.HasPrefix(path, l.dir) {
+		l.dir = path[:len(l.dir)]
+	}
+}
 
 func (l *Log) open(o Options) error {
 	if err := l.ensureDir(); err != nil {
