@@ -29,6 +29,10 @@ func BeginPopulate(fsys env.FS, path, command string) (*Directory, error) {
 	if err != nil {
 		return nil, err
 	}
+	// Another process may have filled the directory before this one got the lock.
+	if err := CheckCanPopulate(fsys, path); err != nil {
+		return nil, errors.Join(err, d.Close())
+	}
 	if err := d.markUnfinishedAndClear(command); err != nil {
 		return nil, errors.Join(fmt.Errorf("log directory %s: %w", path, err), d.Close())
 	}

@@ -2,6 +2,7 @@ package logdir_test
 
 import (
 	"errors"
+	"io"
 	"testing"
 
 	"github.com/moldau/moldau/internal/kit/env/memfs"
@@ -53,5 +54,21 @@ func TestPopulate(t *testing.T) {
 	}
 	if id, ok := d.Identity(); !ok || id != testIdentity {
 		t.Errorf("identity is %+v, want the claimed one", id)
+	}
+}
+
+// filledBeforeLock is a file system on which another process writes just before the lock is taken.
+type filledBeforeLock struct{ *memfs.FS }
+
+func (f filledBeforeLock) Lock(name string) (io.Closer, error) {
+	if err := f.MkdirAll("/data/orders-0"); err != nil {
+		return nil, err
+	}
+	return f.FS.Lock(name)
+}
+
+func TestPopulateKeepsADirectoryThatWasFilledMeanwhile(t *testing.T) {
+	if _, err := BeginPopulate(filledBeforeLock{memfs.New()}, "/data", "populate"); !errors.Is(err, ErrNotEmpty) {
+		t.Errorf("got %v, want ErrNotEmpty", err)
 	}
 }
