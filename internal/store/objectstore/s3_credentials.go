@@ -104,6 +104,9 @@ func (c *credentialChain) RetrieveWithCredContext(*credentials.CredContext) (cre
 		c.sourceName.Store(source)
 	case c.current.AccessKeyID != "" && !isExpired:
 		c.refreshAt = now.Add(refreshBackoff)
+		if expiration := c.current.Expiration; !expiration.IsZero() && expiration.Before(c.refreshAt) {
+			c.refreshAt = expiration
+		}
 	case errors.As(err, new(*url.Error)): // the source could not be reached
 		return value, credentialError{fmt.Errorf("%w: cannot get credentials from %s: %v", ErrUnavailable, source, err)}
 	default:

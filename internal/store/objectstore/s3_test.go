@@ -376,3 +376,20 @@ func TestCredentialRefresh(t *testing.T) {
 		}
 	})
 }
+
+func TestFailedRefreshDoesNotOutlastTheCredentials(t *testing.T) {
+	services := credentialServices(new(atomic.Value))
+	withServer(t, nil, services, func(t *testing.T, s *S3, _ *pipeNet) {
+		c := s.credentials
+		c.settings = awsSettings{} // no source is left, so a refresh fails
+		c.current.AccessKeyID = "key"
+		c.current.Expiration = time.Now().Add(refreshBackoff / 2)
+		if _, err := c.Retrieve(); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(refreshBackoff / 2)
+		if !c.IsExpired() {
+			t.Error("expired credentials are still in use")
+		}
+	})
+}
