@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"unicode/utf8"
 	"unique"
 
 	"github.com/moldau/moldau/internal/proto/otlp"
@@ -104,8 +105,8 @@ func NewPush(m otlp.Metrics, selection Selection) Push {
 
 func isFinite(v float64) bool { return !math.IsNaN(v) && !math.IsInf(v, 0) }
 
-// encodeLabels returns false if the attributes exceed a limit, or if two get the same name.
-// Prometheus would reject the whole scrape for such a series.
+// encodeLabels returns false if the attributes exceed a limit, if a value is not UTF-8, or if two
+// get the same name. Prometheus would reject the whole scrape for such a series.
 func encodeLabels(attributes []otlp.Attribute) (string, bool) {
 	if len(attributes) > labelsMax {
 		return "", false
@@ -114,7 +115,8 @@ func encodeLabels(attributes []otlp.Attribute) (string, bool) {
 	size := 0
 	for _, a := range attributes {
 		size += len(a.Key) + len(a.Value)
-		if size > labelsBytesMax {
+		// A value that is not UTF-8 could contain labelSeparator, and so add any label.
+		if size > labelsBytesMax || !utf8.ValidString(a.Value) {
 			return "", false
 		}
 		if a.Value != "" { // an empty label is the same as none

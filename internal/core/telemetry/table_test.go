@@ -181,3 +181,10 @@ func TestRandomClientsStayWithinTheLimits(t *testing.T) {
 		}
 	}
 }
+
+func TestLabelValueCannotAddLabels(t *testing.T) {
+	value := "a" + labelSeparator + "principal" + labelSeparator + "User:admin"
+	if labels, ok := encodeLabels([]otlp.Attribute{{Key: "topic", Value: value}}); ok {
+		t.Errorf("the labels %q were accepted", labels)
+	}
+}
