@@ -69,10 +69,15 @@ func (v *Validator) check(f *fieldValidator, data []byte, headers []moldau.Heade
 	if f.subject == "" || data == nil {
 		return ""
 	}
-	for _, h := range headers { // deserializers prefer the last header to the data
-		if string(h.Key) == f.header && h.Value != nil {
-			data = h.Value
+	// Deserializers prefer the last header to the data, unless that header is null.
+	var lastHeader []byte
+	for _, h := range headers {
+		if string(h.Key) == f.header {
+			lastHeader = h.Value
 		}
+	}
+	if lastHeader != nil {
+		data = lastHeader
 	}
 	isAsBefore := len(data) >= len(f.accepted) && string(data[:len(f.accepted)]) == f.accepted
 	if f.accepted != "" && isAsBefore {

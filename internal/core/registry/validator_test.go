@@ -60,3 +60,12 @@ func TestValidator(t *testing.T) {
 		t.Errorf("Inspect allocates %v times", n)
 	}
 }
+
+func TestNullHeaderHidesEarlierOnes(t *testing.T) {
+	const header, id = "__value_schema_id", "\x00\x00\x00\x00\x01"
+	v := &Validator{value: fieldValidator{name: "value", header: header, subject: "t-value", accepted: id}}
+	headers := []moldau.Header{{Key: []byte(header), Value: []byte(id)}, {Key: []byte(header)}}
+	if v.Inspect(nil, []byte("no schema"), headers) == "" {
+		t.Error("a value without a schema ID was accepted")
+	}
+}
