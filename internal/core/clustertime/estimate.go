@@ -36,11 +36,11 @@ type Estimate struct {
 	// The cluster's time was value when the broker's clock showed local.
 	value, local time.Time
 
-	startedAt     time.Time // on the broker's clock
-	confirmedAt   time.Time
-	disputedSince time.Time // zero unless the last median contradicted value
-	skew          time.Duration
-	dedicated     ControllerSkew
+	unconfirmedSince time.Time // on the broker's clock
+	confirmedAt      time.Time
+	disputedSince    time.Time // zero unless the last median contradicted value
+	skew             time.Duration
+	dedicated        ControllerSkew
 }
 
 type state int
@@ -61,10 +61,10 @@ type ControllerSkew struct {
 // broker.heartbeat.interval.ms.
 func NewEstimate(local time.Time, heartbeatInterval time.Duration) Estimate {
 	return Estimate{
-		gapMax:    heartbeatInterval + Tolerance,
-		value:     local,
-		local:     local,
-		startedAt: local,
+		gapMax:           heartbeatInterval + Tolerance,
+		value:            local,
+		local:            local,
+		unconfirmedSince: local,
 	}
 }
 
@@ -99,7 +99,7 @@ func (e *Estimate) UnconfirmedFor(local time.Time) time.Duration {
 	if e.state != unconfirmed {
 		return 0
 	}
-	return local.Sub(e.startedAt)
+	return local.Sub(e.unconfirmedSince)
 }
 
 // ConfirmedAt returns when a second clock first agreed, or the zero time. What the broker has noted
@@ -136,8 +136,11 @@ func (e Estimate) Observe(sent, local time.Time, resp kmsg.Response) Estimate {
 		// v.latest is the median, or the later of the middle two clocks.
 		e.confirm(v.latest)
 	case e.state != confirmed:
-		// Records that are stamped with the later of two times cannot expire early.
+		if e.state == unchecked {
+			e.unconfirmedSince = local
+		}
 		e.state = unconfirmed
+		// Records that are stamped with the later of two times cannot expire early.
 		e.value = v.latest
 	}
 	e.skew = 0

@@ -157,3 +157,19 @@ func TestOwnClockCountsIfThereIsNoOther(t *testing.T) {
 		t.Error("a rejected heartbeat has confirmed the time")
 	}
 }
+
+// A broker that has run alone waits for a second clock only from when there is one.
+func TestUnconfirmedAfterRunningAlone(t *testing.T) {
+	now := time.Unix(1_000_000, 0)
+	e := NewEstimate(now, time.Second)
+	for _, isAlone := range []bool{true, false} {
+		now = now.Add(time.Hour)
+		resp := kmsg.NewPtrBrokerHeartbeatResponse()
+		v := verdict{clocks: 1, unchecked: isAlone, earliest: now, latest: now, controller: now}
+		resp.UnknownTags.Set(timeTag, v.encode())
+		e = e.Observe(now, now, resp)
+	}
+	if got := e.UnconfirmedFor(now.Add(time.Second)); got != time.Second {
+		t.Errorf("the broker has waited for %v, want 1s", got)
+	}
+}
