@@ -360,7 +360,7 @@ func checkBroker(env Env, name string) *apiError {
 	}
 	id, err := strconv.ParseInt(name, 10, 32)
 	switch {
-	case err != nil:
+	case err != nil, name != strconv.Itoa(int(id)): // no broker would read a config stored under "01"
 		return apiErrorf(errcode.InvalidRequest, "%.100q is not a broker ID", name)
 	case ident.BrokerID(id) != env.Config.NodeID:
 		return apiErrorf(errcode.InvalidRequest, "this is broker %d: send requests for broker %d to that broker",

@@ -6,6 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
@@ -43,5 +44,13 @@ func TestDescribeConfigsRetainsOnlyRequestedKeys(t *testing.T) {
 	}}
 	if got := DescribeConfigs(im, req, env, nil).Resources[0].Configs; len(got) != 1 || cap(got) > 2 {
 		t.Errorf("got %d entries in an array of %d, want 1", len(got), cap(got))
+	}
+}
+
+func TestBrokerResourceNeedsThePlainID(t *testing.T) {
+	for name, isValid := range map[string]bool{"1": true, "01": false, "+1": false} {
+		if apiErr := checkBroker(Env{Config: &config.Broker{NodeID: 1}}, name); (apiErr == nil) != isValid {
+			t.Errorf("%q: %v", name, apiErr)
+		}
 	}
 }
