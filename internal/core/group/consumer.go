@@ -104,7 +104,12 @@ func (g *group) replayConsumerRecord(r *ConsumerGroupRecord) {
 // restartDeadlines gives every member new timeouts after a load. It also drops the members that
 // have assignment records but no member record.
 func (c *consumerGroup) restartDeadlines(op *groupOp) {
-	maps.DeleteFunc(c.members, func(_ string, m *consumer) bool { return m.ConsumerMember == nil })
+	for id, m := range c.members { // order does not matter: members are independent
+		if m.ConsumerMember == nil {
+			c.removeOwner(m)
+			delete(c.members, id)
+		}
+	}
 	for id, m := range c.members { // order does not matter: members are independent
 		op.deadlines.update(id, func(d *memberDeadlines) {
 			d.session = op.now.Add(c.sessionTimeout(op, id))

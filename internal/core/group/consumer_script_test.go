@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -288,4 +289,15 @@ func (h *harness) formatConsumerGroup(c *consumerGroup) string {
 		out += fmt.Sprintf("%v owned by %v\n", topic, c.owners[topic])
 	}
 	return out
+}
+
+func TestMemberWithoutRecordOwnsNothingAfterALoad(t *testing.T) {
+	topic := ident.TopicID{1}
+	assigned := []schema.OwnedPartitions{{Topic: topic, Partitions: []int32{0}}}
+	c := newConsumerGroup()
+	c.replay(&ConsumerGroupRecord{Name: "gone", Value: &schema.CurrentAssignment{Assigned: assigned}})
+	c.restartDeadlines(&groupOp{})
+	if c.isOwnedByOther(topic, 0, "other") {
+		t.Error("a member that was dropped still owns its partition")
+	}
 }
