@@ -42,6 +42,8 @@ func (t *txnTracker) advanceTo(last moldau.Offset) {
 	for len(t.upcoming) > 0 && t.upcoming[0].First <= last {
 		a := t.upcoming[0]
 		t.upcoming = t.upcoming[1:]
+		// A producer has one transaction at a time, so an entry that begins before the marker of
+		// its current one is not a new transaction.
 		if old := t.aborted[a.Producer]; old == nil || old.Last < a.First {
 			t.aborted[a.Producer] = &ongoingAbortedTxn{AbortedTxn: a}
 		}
@@ -85,6 +87,8 @@ func (t *txnTracker) onControlBatch(b record.Batch) (noDataLeft bool) {
 		return !seen && !t.skippedBatches
 	}
 	a := t.aborted[id]
+	// No index entry ends at this marker if the transaction wrote nothing to this log, or if an
+	// earlier pass has removed all of its data.
 	if a == nil || a.Last != b.LastOffset() {
 		return !t.skippedBatches
 	}

@@ -39,7 +39,7 @@ type CompactionStats struct {
 	From, End                     moldau.Offset // the dirty range that was cleaned
 	BytesRead, BytesWritten       int64
 	RecordsRead, RecordsDropped   int64
-	SegmentsBefore, SegmentsAfter int // input and output segment counts
+	SegmentsBefore, SegmentsAfter int // input and output segment counts; a skipped group has no output
 	SegmentsSkipped               int // left unchanged because retention deleted part of their group
 	KeysRead                      int64
 	MapFill                       float64 // entries in the offset map, as a fraction of its capacity
@@ -112,14 +112,15 @@ type Compaction struct {
 	truncations int64                          // the pass fails once Log.truncations differs
 	lastBatches map[ident.ProducerID]lastBatch // of the live producers
 	// prevFirstDirty is the first dirty offset when the pass began. Only markers below it may be
-	// dropped. Recovery assumes that transactions that began below the first dirty offset have
-	// ended, because it may load a snapshot that predates a dropped marker.
+	// dropped. Recovery may load a producer snapshot in which a transaction is open, and then not
+	// find its marker. It ends such a transaction only if that began below the first dirty offset,
+	// which this pass advances only at its end.
 	prevFirstDirty moldau.Offset
 
 	// Both phases use these fields.
 	stage        func() (Stage, error) // what the next Step does
 	segs         []*segment
-	at           int      // index of the current segment: in segs, later in group
+	segIndex     int      // of the current segment: in segs, later in group
 	reading      *segment // the acquired segment that scanner reads
 	scanner      scanner
 	txns         txnTracker
@@ -137,7 +138,7 @@ type Compaction struct {
 	group               []*segment      // the segments being copied
 	remaining           []*segment      // the segments after group
 	out                 *cleanedSegment // the segment that replaces group
-	unread              int64           // bytes of the group from the current batch on
+	groupBytesLeft      int64           // bytes of the group from the current batch on
 	removedDeletionsEnd moldau.Offset   // offset after the last tombstone or marker removed from group
 	skippedDirty        bool            // a group in the dirty range was skipped
 	// keepTombstones is set once the pass has left records in place without looking at them. Any
@@ -254,16 +255,16 @@ func (c *Compaction) Abandon() {
 		c.out.discard()
 		c.out = nil
 	}
-	c.close()
+	c.closeSegment()
 	if c.keys != nil {
 		c.keys.free()
 	}
 	c.segs, c.keys = nil, nil
 }
 
-// open acquires s and points the scanner at it, until close. It returns errDropped if retention has
-// deleted s.
-func (c *Compaction) open(s *segment) error {
+// openSegment acquires s and points the scanner at it, until closeSegment. It returns errDropped if
+// retention has deleted s.
+func (c *Compaction) openSegment(s *segment) error {
 	if err := s.acquire(); err != nil {
 		return err
 	}
@@ -273,7 +274,7 @@ func (c *Compaction) open(s *segment) error {
 	return nil
 }
 
-func (c *Compaction) close() {
+func (c *Compaction) closeSegment() {
 	if c.reading != nil {
 		c.reading.release()
 		c.reading = nil
@@ -294,8 +295,8 @@ func (c *Compaction) nextBatch(open func() error) (record.Batch, error) {
 		if !errors.Is(err, io.EOF) {
 			return b, err
 		}
-		c.close()
-		c.at++
+		c.closeSegment()
+		c.segIndex++
 	}
 }
 
@@ -307,7 +308,7 @@ func (c *Compaction) readBatch(s *segment) (record.Batch, error) {
 	if err == nil {
 		b, err = c.scanner.readBatch(b)
 	}
-	c.yieldIfLarge(b)
+	c.yieldCPUIfLarge(b)
 	if err == nil && !b.CRCValid() {
 		err = invalidBatchError{fmt.Sprintf("CRC mismatch in the batch at offset %d", b.BaseOffset())}
 	}
@@ -336,8 +337,8 @@ func (c *Compaction) countRecord() {
 	}
 }
 
-// yieldIfLarge yields after a large batch was read or built.
-func (c *Compaction) yieldIfLarge(b record.Batch) {
+// yieldCPUIfLarge yields after a large batch was read or built.
+func (c *Compaction) yieldCPUIfLarge(b record.Batch) {
 	if len(b) >= yieldBytes {
 		c.opt.Yield()
 	}

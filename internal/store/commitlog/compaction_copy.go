@@ -15,9 +15,10 @@ import (
 
 // beginCopy starts the second phase, which copies segments from the start of the log.
 func (c *Compaction) beginCopy() error {
-	c.close()
+	c.closeSegment()
 	c.stats.End = c.end
 	c.stats.MapFill = float64(c.keys.entries) / float64(c.keys.limit)
+	// The first segment always remains, because the offset map holds at least one key.
 	for n := len(c.segs); n > 0 && c.segs[n-1].base >= c.end; n-- { // not covered by the offset map
 		c.segs = c.segs[:n-1]
 	}
@@ -43,14 +44,14 @@ func (c *Compaction) beginGroup() error {
 	}
 	c.group = c.remaining[:n]
 	c.remaining = c.remaining[n:]
-	c.at = 0
+	c.segIndex = 0
 	c.out = newCleanedSegment(c.log, c.group, c.opt.BufferBytes, c.opt.Yield)
 	// This is the offset after the last tombstone or marker that is removed from the group. A
 	// follower below it has missed a deletion.
 	c.removedDeletionsEnd = 0
-	c.unread = 0
+	c.groupBytesLeft = 0
 	for _, s := range c.group {
-		c.unread += s.size
+		c.groupBytesLeft += s.size
 	}
 	c.txns.outputTxnIndex = nil
 	c.stage = c.copyBatches
@@ -103,10 +104,10 @@ func (s *segment) indexSizes() (offsets, times int64, err error) {
 // openNextInGroup opens the next segment of the group. It returns io.EOF after the last one, or
 // errDropped.
 func (c *Compaction) openNextInGroup() error {
-	if c.at == len(c.group) {
+	if c.segIndex == len(c.group) {
 		return io.EOF
 	}
-	return c.open(c.group[c.at])
+	return c.openSegment(c.group[c.segIndex])
 }
 
 // copyBatches is one step of the second phase: it copies the retained records of the next batches.
@@ -126,14 +127,14 @@ func (c *Compaction) copyBatches() (Stage, error) {
 		if err != nil {
 			return Working, wrapSegmentError(s, c.scanner.pos, err)
 		}
-		c.yieldIfLarge(kept)
+		c.yieldCPUIfLarge(kept)
 		// A failed write makes the log reject all further changes, unless it only lacked disk space
 		// or file descriptors.
 		if err := c.out.add(kept, b); err != nil {
 			return Working, c.log.poisonUnlessTransient(WrapTransient(err))
 		}
 		c.stepIOBytes += int64(len(kept))
-		c.unread -= int64(len(b))
+		c.groupBytesLeft -= int64(len(b))
 		c.scanner.skip(b.Size())
 	}
 	return Working, nil

@@ -57,7 +57,7 @@ func (c *Compaction) filterBatch(b record.Batch) (record.Batch, error) {
 // horizon is left out; if it still does not fit, the pass fails instead of keeping the records.
 func (c *Compaction) filter(b record.Batch, emptyTxnMarker bool) (record.FilterResult, error) {
 	// The output segment must keep room for the batches after b, which may all be retained.
-	unread := c.unread - int64(len(b))
+	unread := c.groupBytesLeft - int64(len(b))
 	o := record.FilterOptions{
 		Horizon:  c.deleteHorizon(),
 		Marker:   emptyTxnMarker,
@@ -87,8 +87,8 @@ func (c *Compaction) classifyBatch(b record.Batch) (discard, emptyTxnMarker bool
 		return false, false
 	}
 	// An expired marker is dropped only from the part that was clean when the pass began, because
-	// recovery assumes that the transactions in that part have ended. keepMarkers is set for a
-	// follower that is still copying the range.
+	// recovery assumes that the transactions in that part have ended. A leader sets keepMarkers
+	// while one of its followers has yet to fetch the compacted offsets.
 	isExpired := b.HasDeleteHorizon() && c.horizonPassed(b)
 	discard = isExpired && b.LastOffset() < c.prevFirstDirty && !c.keepMarkers
 	if discard {
@@ -134,7 +134,8 @@ func (c *Compaction) mustRetainBatch(b record.Batch) bool {
 		return true
 	}
 	endsPass := b.LastOffset()+1 == c.end
-	endsGroup := c.at == len(c.group)-1 && c.scanner.pos+int64(b.Size()) == c.scanner.end
+	// c.group holds the input segments of one output segment.
+	endsGroup := c.segIndex == len(c.group)-1 && c.scanner.pos+int64(b.Size()) == c.scanner.end
 	if endsPass || endsGroup {
 		return true
 	}

@@ -20,9 +20,9 @@ func (c *Compaction) beginKeys() (Stage, error) {
 	}
 	c.txns = newTxnTracker(aborted)
 	c.keys = newOffsetMap(c.opt.MapBytes, c.opt.MapLoad, int64(c.cleanable.To-c.cleanable.From), c.opt.Secret)
-	c.at = 0
-	for c.segs[c.at].next <= c.cleanable.From { // skip the clean segments
-		c.at++
+	c.segIndex = 0
+	for c.segs[c.segIndex].next <= c.cleanable.From { // skip the clean segments
+		c.segIndex++
 	}
 	c.stage = c.collectKeys
 	return Working, nil
@@ -31,9 +31,9 @@ func (c *Compaction) beginKeys() (Stage, error) {
 // openDirty opens the next dirty segment at or shortly before its first dirty batch. It returns
 // io.EOF after the last one.
 func (c *Compaction) openDirty() error {
-	for ; c.at < len(c.segs); c.at++ {
-		s := c.segs[c.at]
-		err := c.open(s)
+	for ; c.segIndex < len(c.segs); c.segIndex++ {
+		s := c.segs[c.segIndex]
+		err := c.openSegment(s)
 		if errors.Is(err, errDropped) {
 			continue // deleted records supersede nothing
 		}

@@ -78,6 +78,7 @@ func (l *Log) copySegmentTail(v *view, i int, from moldau.Offset, dir string) er
 }
 
 // markLinked records that a segment's file has a second name, so that no truncation shrinks it.
+// After a restart, the caller of Open finds the remaining links and passes them in Options.Linked.
 func (l *Log) markLinked(base moldau.Offset) {
 	if l.linked == nil {
 		l.linked = make(map[moldau.Offset]bool)

@@ -62,8 +62,9 @@ func (c *Corruption) Unwrap() error { return ErrCorrupt }
 // before the corruption and rejects all changes. It may be called from any goroutine.
 func (l *Log) Corruption() *Corruption { return l.corruption }
 
-// corruptionMarkerName is the file that marks a log as corrupt. While it exists, recovery does not
-// reclassify the corruption as a torn write after a reboot.
+// corruptionMarkerName is the file that marks a log as corrupt. The corrupt segments are synced
+// before it is written. While it exists, Open therefore treats every shutdown as ShutdownKilled, so
+// that a reboot does not turn the corruption into a torn write.
 const corruptionMarkerName = "moldau.damaged"
 
 // handleInvalidBatch handles a recovery scan that stopped at an invalid batch in segment i, whose
@@ -99,7 +100,8 @@ func (r *recoverer) isTorn(s *segment, at int64, following followingBatches) (bo
 	if r.shutdownKind != ShutdownKilled {
 		return true, nil
 	}
-	// The validator accepts a header that continues the segment: one from the offset next on.
+	// The validator accepts a header that continues the segment: one from the offset next on. It
+	// needs no epoch, because a partial batch is judged by its offsets alone.
 	return isBatchPrefixOrZeros(&r.scanner, s.file, at, s.size, batchValidator{base: s.base, next: s.next})
 }
 
@@ -187,8 +189,9 @@ func (r *recoverer) findFollowingBatches(i int, at int64) (following followingBa
 }
 
 // forEachBatchAfter calls fn with each valid batch of f from byte at to size, until fn returns
-// false. validator has the state at that position. Its offset and epoch may themselves be corrupt,
-// so any valid batch counts, including an out-of-order batch that starts exactly at the position.
+// false. validator has the offset that is expected at that position. The offset and epoch of the
+// preceding batch may themselves be corrupt, so any valid batch counts, including an out-of-order
+// batch that starts exactly at the position.
 func forEachBatchAfter(
 	sc *scanner, f io.ReaderAt, at, size int64, validator batchValidator, fn func(record.Batch) bool,
 ) error {

@@ -170,6 +170,7 @@ func (l *Log) DeleteObsoleteFiles(now time.Time, start moldau.Offset) error {
 			kept = append(kept, f)
 			continue
 		}
+		// A file that cannot be removed is reported once, and is left to the next Open.
 		if err := l.fsys.Remove(f.path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			errs = append(errs, fmt.Errorf("remove a deleted file of log %v: %w", l.partition, err))
 		}
@@ -182,7 +183,9 @@ func (l *Log) DeleteObsoleteFiles(now time.Time, start moldau.Offset) error {
 }
 
 // finishPendingRenamesLocked renames the files of all obsolete segments in queue order. After a
-// transient error the remaining segments stay queued. The caller must hold flushMu.
+// transient error the remaining segments stay queued. After any other error they must keep their
+// names, because deleting one out of order could leave a gap in the log. The caller must hold
+// flushMu.
 func (l *Log) finishPendingRenamesLocked() error {
 	segs := l.deletions.Load().takeObsolete()
 	for i, o := range segs {

@@ -21,7 +21,7 @@ func (l *Log) Flush() (moldau.Offset, error) {
 	l.flushMu.Lock()
 	defer l.flushMu.Unlock()
 	if l.corruption != nil {
-		return l.RecoveryPoint(), nil // a corrupt log accepts no appends
+		return l.RecoveryPoint(), nil // only Open finds corruption, so nothing has been appended
 	}
 	if err := l.checkWritable(); err != nil {
 		return l.RecoveryPoint(), err
@@ -48,7 +48,7 @@ func FlushTogether(volume env.Volume, logs []*Log) []error {
 	for i, l := range logs {
 		l.flushMu.Lock()
 		if l.corruption != nil {
-			continue // a corrupt log accepts no appends
+			continue // only Open finds corruption, so nothing has been appended
 		}
 		errs[i] = l.checkWritable()
 		if errs[i] != nil {

@@ -161,8 +161,9 @@ func (in *Inspector) IsTornWrite(f env.File, s SegmentFile, r CorruptRange, c Ra
 		return false, nil
 	}
 	if c.DurableAt != nil && hasLaterBatches {
-		// Data that was synced cannot be torn. A later segment counts as proof of a sync, and so
-		// does a later batch that says so.
+		// Data that was synced cannot be torn. A later batch may say that it was. Recovery would
+		// search the later segments for such a batch too. Only f is at hand here, so a later
+		// segment is assumed to have one.
 		durable := !c.LastSegment
 		err := forEachBatchAfter(&in.scanner, f, r.From, s.Size, validator, func(b record.Batch) bool {
 			durable = durable || c.DurableAt(b) > r.Offset

@@ -162,10 +162,11 @@ func readEpochs(fsys env.FS, dir string) (epochTable, error) {
 // it in their headers until Flush writes the checkpoint.
 //
 // AssignEpoch returns ErrClosed, ErrPoisoned (an earlier write or sync has failed), or an error if
-// e is below the latest epoch.
+// e is below the latest epoch. A corrupt log accepts any epoch, because it needs a leader to serve
+// reads. It takes no appends and saves no epochs, so its files do not change.
 func (l *Log) AssignEpoch(e ident.LeaderEpoch) error {
 	err := l.checkWritable()
-	if err != nil && l.corruption == nil { // a corrupt log still needs a leader to serve reads
+	if err != nil && l.corruption == nil {
 		return err
 	}
 	t := *l.epochs.Load()

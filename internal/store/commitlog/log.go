@@ -272,6 +272,7 @@ func (l *Log) publishBatch(b record.Batch, pos int64, now time.Time) {
 // transient only if the rollback succeeded.
 func (l *Log) writeBatches(s *segment, batches []byte, pos int64) error {
 	n, err := s.file.WriteAt(batches, pos)
+	// The file cache may have closed the file and failed to reopen it. Nothing was written then.
 	if n == 0 && env.TooManyFiles(err) {
 		return WrapTransient(err)
 	}
@@ -294,7 +295,7 @@ func (l *Log) writeBatches(s *segment, batches []byte, pos int64) error {
 }
 
 // rollBack calls undo after an operation failed with err. The error can be transient only if undo
-// succeeds.
+// succeeds, so neither of the two may have passed through WrapTransient.
 func rollBack(err error, undo func() error) error {
 	if undoErr := undo(); undoErr != nil {
 		return errors.Join(err, undoErr)

@@ -135,6 +135,8 @@ func (t *producerTable) encode() []byte {
 		for i := range p.windowLen {
 			batch := p.window[i]
 			txnStart := noOffset
+			// The last entry also holds the state of the producer. It has only one timestamp, which
+			// as in Kafka is that of the latest batch or marker.
 			if i == p.windowLen-1 {
 				batch.timestamp = p.timestamp
 				txnStart = p.txnStart

@@ -205,8 +205,9 @@ func nextSequence(s ident.Sequence) ident.Sequence {
 //
 // With transactionV2 a marker carries the epoch of the next transaction, so a late or duplicate
 // marker must not end that transaction. A duplicate is accepted if the next transaction has not
-// begun (KAFKA-19999). A commit marker must also not end an earlier transaction, which is still
-// open if a power loss removed its marker along with the data to be committed.
+// begun (KAFKA-19999). A commit marker that is more than one epoch ahead must not end the open
+// transaction either: a power loss may have removed the abort marker of that transaction, and the
+// records of the later one that is being committed.
 func (p *producer) checkMarker(b record.Batch, transactionV2 bool) error {
 	m, err := b.Marker()
 	if err != nil {

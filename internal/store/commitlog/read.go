@@ -206,7 +206,8 @@ func (l *Log) locate(v *view, i int, at moldau.Offset, end boundary, buf *readBu
 		return boundary{next: s.base, pos: 0}, nil
 	}
 	if i == len(v.segs)-1 {
-		// The tail has the boundaries of the latest batches in memory.
+		// The tail has the boundaries of the latest batches in memory. find returns the last one
+		// that matches, and ignores those above its first argument, which were appended meanwhile.
 		if b, ok := v.tail.find(end.next, func(b boundary) bool { return b.next <= at }); ok {
 			return boundary{next: at, pos: b.pos}, nil
 		}

@@ -14,8 +14,8 @@ import (
 	"github.com/moldau/moldau/internal/store/filecache"
 )
 
-// RebuildIndexes durably rebuilds the offset and time indexes of a segment file, whose batches must
-// all be valid. The log must be closed.
+// RebuildIndexes durably rebuilds the offset and time indexes of a segment file, which must be
+// named after its base offset and have only valid batches. The log must be closed.
 func RebuildIndexes(fsys env.FS, file string) error {
 	base, _, _ := parseName(filepath.Base(file))
 	s, err := openSegment(filecache.New(0 /* no limit */).Wrap(fsys), filepath.Dir(file), base)
@@ -44,7 +44,7 @@ func RebuildTxnIndexes(fsys env.FS, dir string) error {
 	l := &Log{
 		fsys:  filecache.New(0 /* no limit */).Wrap(fsys),
 		pools: new(Pools),
-		now:   func() time.Time { return time.Time{} },
+		now:   func() time.Time { return time.Time{} }, // only for the expiry of producers; no file stores it
 		dir:   dir,
 	}
 	l.Reconfigure(DefaultConfig())

@@ -98,7 +98,7 @@ type recoverer struct {
 	segmentsLeft int               // including the one being scanned
 	epoch        ident.LeaderEpoch // of the last batch scanned
 	epochs       []epochStart      // epoch changes found by the scan
-	firstScanned moldau.Offset     // base offset of the first scanned segment
+	firstScanned moldau.Offset     // base of the first scanned segment, where the producer replay begins
 	rebuilt      []*segment        // trusted segments whose indexes were rebuilt in memory
 	resume       *resumeState      // where the scan of the last segment starts; nil for byte 0
 
@@ -247,7 +247,7 @@ func (r *recoverer) resetTo(logStart moldau.Offset) error {
 	return nil
 }
 
-// deleteSegmentsFrom deletes the segments from index i onward, newest first.
+// deleteSegmentsFrom durably deletes the segments from index i onward, newest first.
 func (r *recoverer) deleteSegmentsFrom(i int) error {
 	for len(r.segs) > i {
 		n := len(r.segs) - 1
@@ -415,7 +415,10 @@ func (r *recoverer) loadSealedSegment(i int, next moldau.Offset) (bool, error) {
 	}
 	known := len(r.epochs)
 	valid, scanErr := r.scanWithCRCFallback(s, checkNoCRCs)
-	r.epochs = r.epochs[:known] // the epoch checkpoint is as durable as the segment
+	// The epoch checkpoint is as durable as the segment, so it has these epochs already. r.epoch and
+	// r.firstScanned keep their new values: later batches must not have a lower epoch, and the
+	// transaction index of this segment must be rebuilt.
+	r.epochs = r.epochs[:known]
 	if scanErr != nil {
 		return false, scanErr
 	}

@@ -12,9 +12,10 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// recoverEpochs loads the leader epoch checkpoint and adds the epochs found by the scan. If the
-// checkpoint is missing, corrupt, or wrong about the first batch or the last one of a scanned epoch, it
-// rebuilds the table from all batch headers.
+// recoverEpochs loads the leader epoch checkpoint and adds the epochs found by the scan, which is
+// the reading of the segments that may not have been synced. If the checkpoint is missing, corrupt,
+// or wrong about the first batch or the last one of a scanned epoch, it rebuilds the table from all
+// batch headers.
 func (r *recoverer) recoverEpochs(start, end moldau.Offset) error {
 	l := r.log
 	saved, err := readEpochs(l.fsys, l.dir)
@@ -152,6 +153,8 @@ func (r *recoverer) recoverProducers(end moldau.Offset) error {
 		r.addNote("reset first dirty offset %d, which is above log end offset %d", l.FirstDirty(), end)
 		l.firstDirty.Store(0)
 	}
+	// The producer state is replayed from the first scanned segment on. If none was scanned, as
+	// after a clean shutdown, firstScanned is MaxInt64 and the snapshot at end is enough.
 	err := l.loadProducers(&r.scanner, r.segs, min(end, r.firstScanned), end, r.resume, r.addNote)
 	// A transaction that began in the compacted range has ended, even if compaction has removed its
 	// marker.
@@ -176,6 +179,7 @@ func (l *Log) loadProducers(
 ) error {
 	l.producers.reset(segs[0].base)
 	l.snapshotAt = segs[0].base
+	// In a corrupt log, removeSnapshot leaves the file in place.
 	for _, at := range slices.Backward(slices.Clone(l.snapshots)) {
 		if at > from {
 			// The snapshot may be torn or describe lost records. Rebuild it while the batches

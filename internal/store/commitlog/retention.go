@@ -41,8 +41,8 @@ type RetentionResult struct {
 	// segment, although the segment was created more than retention.ms ago (L-51). It is reported
 	// once per segment and is 0 otherwise.
 	FutureTimestamp moldau.Timestamp
-	// Sealed reports that the active segment was rolled so that it can be compacted or uploaded. The
-	// caller should flush the log.
+	// Sealed reports that the active segment was rolled so that it can be compacted or uploaded.
+	// The caller should flush the log. After an error, the roll may only have been attempted.
 	Sealed bool
 }
 
@@ -223,7 +223,8 @@ func (r Retention) isExpired(s *segment, now time.Time) (bool, error) {
 	switch {
 	case ts < 0:
 		// No record has a timestamp, so the age counts from the last append, or from UndatedSince
-		// if that is later.
+		// if that is later. The broker sets it to when another node confirmed its clock, because
+		// the time of an earlier append may come from a clock that was behind.
 		ts = max(moldau.Timestamp(s.modifiedMs), r.UndatedSince)
 	case r.IgnoreFuture && int64(ts) > now.UnixMilli():
 		// IgnoreFuture is set if the deletion removes only a copy of the records.

@@ -38,7 +38,8 @@ const timestampNotLoaded = math.MinInt64
 
 // segment is one file of record batches with its indexes. It is reference counted through its log
 // file: the log holds a reference until it calls drop, and readers use acquire and release.
-// Releasing the last reference closes the files.
+// Releasing the last reference closes the files. Readers find segments in the log's view, an
+// immutable list that the log replaces when a segment is added or removed.
 type segment struct {
 	fsys *filecache.FS
 	base moldau.Offset
@@ -55,7 +56,7 @@ type segment struct {
 	corruptRanges atomic.Pointer[[]CorruptRange] // found by the last full check, ascending; or nil
 
 	maxTimestamp        atomic.Int64 // highest record timestamp, or timestampNotLoaded
-	firstBatchTimestamp atomic.Int64 // cached once sealed, or timestampNotLoaded
+	firstBatchTimestamp atomic.Int64 // firstTimestamp as the cleaner reads it from the file, or timestampNotLoaded
 
 	// next (the exclusive end offset) and size are fixed once the segment is sealed. For the active
 	// segment, the log keeps both in view.tail instead.

@@ -19,6 +19,7 @@ func (s *segment) checkIndexes() (offsetEntry, error) {
 	if err != nil {
 		return e, err
 	}
+	// The first batch never gets an index entry, so position 0 is invalid.
 	if ok && (e.rel < 0 || int64(e.pos) >= s.size || e.pos <= 0) {
 		return e, fmt.Errorf("index %s ends with position %d, but the segment has %d bytes",
 			s.offsets.name(), e.pos, s.size)
@@ -64,6 +65,7 @@ func (s *segment) loadActive(sc *scanner) error {
 	const indexLimit = math.MaxInt32 // bytes
 	// load validates each entry with the function, which also gets the entry before it.
 	offsets, err := s.offsets.load(s.fsys, indexLimit, func(before, e offsetEntry, first bool) bool {
+		// The first batch, at position 0, never gets an entry.
 		isInSegment := e.pos > 0 && int64(e.pos) < s.size && e.rel >= 0
 		ascends := first || (e.rel > before.rel && e.pos > before.pos)
 		return isInSegment && ascends

@@ -193,7 +193,9 @@ func (l *Log) searchBatch(
 	if n, err := s.file.ReadAt(b, pos); n < len(b) {
 		return TimestampAndOffset{}, false, fmt.Errorf("read segment %d at byte %d: %w", s.base, pos, err)
 	}
-	if !b.CRCValid() { // a corrupt batch is an error only if it cannot be decoded
+	// A wrong CRC alone does not fail the lookup, just as it does not fail a read. If the batch
+	// cannot be decoded either, SearchBatch must not take it for one that was appended so.
+	if !b.CRCValid() {
 		if _, _, err := b.FindTimestamp(&l.pools.codecs, ts, from, upTo); err != nil {
 			return TimestampAndOffset{}, false, fmt.Errorf("segment %d at byte %d: %w", s.base, pos, err)
 		}
@@ -202,9 +204,9 @@ func (l *Log) searchBatch(
 	return match, found, nil
 }
 
-// SearchBatch returns the first record of b in [from, upTo) whose timestamp is >= ts. The caller
-// has checked the CRC, so a batch that cannot be decoded was appended in that state. Its first
-// offset then matches, so that the consumer skips no record.
+// SearchBatch returns the first record of b in [from, upTo) whose timestamp is >= ts. A batch that
+// cannot be decoded must have a valid CRC, which shows that it was appended in that state. Its
+// first offset then matches, so that the consumer skips no record.
 func SearchBatch(
 	codecs *record.Codecs, b record.Batch, ts moldau.Timestamp, from, upTo moldau.Offset,
 ) (TimestampAndOffset, bool) {

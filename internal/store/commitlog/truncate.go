@@ -120,6 +120,8 @@ func (l *Log) restart(producers producerTable) error {
 		return fmt.Errorf("reset log %v to offset %d: %w", l.partition, at, ErrNotCreated)
 	}
 	l.beginTruncation(0)
+	// Resume points that cannot be removed poison the log. The new segment then stays empty, so
+	// recovery cannot apply them to other batches.
 	if err := errors.Join(l.removeResumePoints(), l.resetTo(producers)); err != nil {
 		return l.poison(fmt.Errorf("reset log %v to offset %d: %w", l.partition, at, err))
 	}
@@ -135,7 +137,8 @@ func (l *Log) resetTo(producers producerTable) error {
 		}
 		defer s.release()
 	}
-	// First delete the files of the segments that retention has already removed.
+	// First delete the files of the segments that retention has already removed. They otherwise
+	// wait for a checkpoint of the log start offset. The call affects only those that wait now.
 	l.deletions.Load().allowDeletionBelow(math.MaxInt64 /* start */)
 	if err := l.finishPendingRenamesLocked(); err != nil {
 		return err
@@ -165,8 +168,8 @@ func (l *Log) resetTo(producers producerTable) error {
 	// The view's tail holds the end offsets and byte positions of the latest batches.
 	l.view.Store(&view{start: at, segs: []*segment{s}, tail: newTail(tailLen, boundary{next: at, pos: 0})})
 	l.producers = producers
-	l.snapshotAt = at
-	l.linked = nil // no segment that CopyTail has hard-linked remains
+	l.snapshotAt = at // recovery needs no replay here: there is a snapshot, or no producer
+	l.linked = nil    // no segment that CopyTail has hard-linked remains
 	l.epochs.Store(&noEpochs)
 	l.noteTruncation(noOffset) // tells a move to another log directory that the log was emptied
 	return l.syncTruncation(at)
@@ -188,7 +191,7 @@ func (l *Log) syncTruncation(end moldau.Offset) error {
 	l.publishFirstOpenTxn()
 	// Transactions that began below durableTxnEnd have durable markers.
 	l.durableTxnEnd.Store(min(l.durableTxnEnd.Load(), int64(dirty)))
-	l.dirDirty.Store(false)
+	l.dirDirty.Store(false) // the directory is synced below, or else the log is poisoned
 	if err := l.saveEpochs(); err != nil {
 		return err
 	}

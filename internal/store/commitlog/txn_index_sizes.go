@@ -27,8 +27,8 @@ type txnIndexSize struct {
 }
 
 // refreshTxnIndexSizes saves the sizes for the sealed segments, if those have changed. Recovery
-// does not scan them once they are flushed. The next flush repeats a failed attempt, which only
-// weakens a check.
+// does not scan them once they are flushed. A failed attempt only weakens a check. The next flush
+// repeats it, except on a full disk, where the list is missing until the segments change again.
 func (l *Log) refreshTxnIndexSizes() {
 	if !l.txnSizesStale.Swap(false) { // a roll, a compaction or a recovery sets it
 		return

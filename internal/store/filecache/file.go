@@ -1,6 +1,7 @@
 package filecache
 
 import (
+	"errors"
 	"fmt"
 	"sync/atomic"
 
@@ -83,7 +84,8 @@ func (f *File) Close() error {
 }
 
 // Drop releases the owner's reference and reports whether it was the last. The descriptor stays
-// open for remaining references and is never reopened, so the file name may be reused.
+// open for remaining references and is never reopened, so the file name may be reused. The owner
+// must call Drop or Close only once.
 func (f *File) Drop() (last bool) {
 	if f.unsynced.Swap(false) {
 		f.refs.Add(-1) // the reference of the unsynced data
@@ -109,7 +111,8 @@ func (f *File) Drop() (last bool) {
 }
 
 // Pin opens the file and exempts it from eviction until the owner closes it. Call it before
-// renaming or removing the file, which makes reopening impossible.
+// renaming or removing the file, which makes reopening impossible. Only the owner may call it, and
+// not concurrently with Pin or Drop.
 func (f *File) Pin() error {
 	if f.refs.Load()&evictableFlag == 0 {
 		return nil
@@ -126,6 +129,8 @@ func (f *File) SetName(name string) { f.name = name }
 
 // Underlying returns the open file. The caller must hold a reference.
 func (f *File) Underlying() env.File { return f.file }
+
+var errAlreadyOpen = errors.New("file is already open")
 
 // open opens the file with fn and acquires a reference. It returns errAlreadyOpen if it lost a race
 // with another opener.

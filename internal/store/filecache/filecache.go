@@ -11,7 +11,6 @@
 package filecache
 
 import (
-	"errors"
 	"io/fs"
 	"sync"
 	"sync/atomic"
@@ -114,7 +113,8 @@ func (c *Cache) pickVictim() (victim env.File, dirty *File) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	// The first round may only clear the used bits. In refs, a count of 1 is the owner alone, 2
-	// adds the reference of unsynced data, and 3 that of the caller.
+	// adds the reference of unsynced data, and 3 that of the caller. A file has evictableFlag as
+	// long as it can be reopened by name, and notOpenFlag while it has no descriptor.
 	for i := range 2 * len(c.mu.ring) {
 		if dirty != nil && i >= scanMax {
 			break
@@ -188,6 +188,3 @@ func (s *FS) ReadDir(dir string) (list []fs.DirEntry, err error) {
 func (s *FS) SyncDir(dir string) error {
 	return s.retry(func() error { return s.FS.SyncDir(dir) })
 }
-
-// errAlreadyOpen is returned by open if another goroutine opened the file first.
-var errAlreadyOpen = errors.New("file is already open")

@@ -28,7 +28,8 @@ type DamagedCopy struct {
 // returns the new path, or "" if there is no such copy.
 //
 // If a copy exists already, the directory is an incomplete replacement of it and is removed
-// instead. The call may be retried after commitlog.ErrNoSpace.
+// instead. The call may be retried after commitlog.ErrNoSpace. If the first attempt failed only to
+// sync its rename, the creation of the replacement syncs it.
 func (d *Directory) SetAside(tp moldau.TopicPartition, id ident.TopicID) (string, error) {
 	to := d.damagedDir(tp, id)
 	_, err := d.fsys.Stat(to)
@@ -58,7 +59,8 @@ func (d *Directory) damagedDir(tp moldau.TopicPartition, id ident.TopicID) strin
 }
 
 // KeepFutureLog turns an unfinished copy from a move between log directories into a damaged copy.
-// The rename is not synced, so after a crash the directory may have either name.
+// That is for a copy whose source is gone, so that it may be all that is left of the partition. The
+// rename is not synced, so after a crash the directory may have either name.
 func (d *Directory) KeepFutureLog(future PartitionDir) (DamagedCopy, error) {
 	c := DamagedCopy{
 		TopicID:   future.TopicID,

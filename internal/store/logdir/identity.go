@@ -44,7 +44,7 @@ func (id Identity) encode() []byte {
 }
 
 // readIdentity reads the meta.properties of Moldau or Apache Kafka. If the file is missing,
-// formatted is false.
+// formatted is false. The file of a Kafka with ZooKeeper or without directory IDs is an error.
 func readIdentity(fsys env.FS, dir string) (id Identity, formatted bool, err error) {
 	b, err := env.ReadFile(fsys, filepath.Join(dir, metaName), 1<<20 /* max bytes */)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -69,15 +69,18 @@ func openManifest(fsys env.FS, dir string) (*manifest, error) {
 }
 
 // load replays the journal b and truncates a torn final entry. A corrupt entry that is followed by
-// valid ones is an error.
+// valid ones is an error. A power loss during a write of many entries can look the same, but the
+// file does not show where that write began.
 func (m *manifest) load(b []byte) error {
 	validLen, err := m.replay(b)
 	if err != nil {
 		return err
 	}
 	if m.entries > 2*len(m.live)+manifestSlack { // most entries are superseded
-		if err := m.rewrite(); !env.NoSpace(err) { // without space, keep using the old journal
-			return err
+		err := m.rewrite()
+		keepsOldJournal := env.NoSpace(err) // WriteFile reports a full disk only before its rename
+		if !keepsOldJournal {
+			return err // nil if the new journal is open
 		}
 	}
 	if m.file, err = m.fsys.Open(filepath.Join(m.dir, manifestName)); err != nil {

@@ -63,6 +63,7 @@ func (d *Directory) WriteMoves(moves []Move) error {
 const futureSuffix = "-future" // marks the directory of a future log
 
 // FutureName returns Kafka's directory name for a future log. unique must differ for every copy.
+// The topic is not shortened, so the caller must refuse a move whose name exceeds FileNameMax.
 func FutureName(tp moldau.TopicPartition, unique ident.UUID) string {
 	return fmt.Sprintf("%v.%x%s", tp, unique[:], futureSuffix)
 }

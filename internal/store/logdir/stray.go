@@ -76,7 +76,9 @@ func RenameToStray(fsys env.FS, path string, note StrayNote, unique ident.UUID) 
 func CopyToStray(fsys env.FS, parent string, log *commitlog.Log, note StrayNote) (Stray, error) {
 	last, err := log.HeaderAt(log.End() - 1)
 	if err != nil {
-		last = make(record.Batch, record.HeaderLen) // compaction has removed it
+		// Compaction has removed the batch, or it cannot be read. The records must be saved even so,
+		// and only their offsets identify them.
+		last = make(record.Batch, record.HeaderLen)
 	}
 	id := recordsID(note, log.End(), last)
 	to := filepath.Join(parent, strayName(note, id))
@@ -108,6 +110,7 @@ func writeStray(fsys env.FS, draft, to string, log *commitlog.Log, note StrayNot
 	if err := writeStrayNote(fsys, draft, note); err != nil && !env.NoSpace(err) {
 		return err
 	}
+	// This is an earlier copy of records that the log still has, so a crash here loses none.
 	if err := fsys.RemoveAll(to); err != nil {
 		return err
 	}

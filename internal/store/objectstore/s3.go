@@ -213,7 +213,8 @@ func (s *S3) getRange(ctx context.Context, key string, offset, length int64) (*s
 	if err != nil {
 		return nil, 0, s.classify(ctx, "s3:GetObject", err)
 	}
-	// Some servers send a range with status 200, so only Content-Range tells what the body is.
+	// Some servers send a range with status 200, so only Content-Range tells what the body is. An
+	// empty body holds no range, whatever that header says, and counts as an empty object.
 	first := int64(0)
 	last := info.Size - 1
 	size := info.Size

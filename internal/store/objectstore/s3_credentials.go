@@ -146,7 +146,10 @@ func (c *credentialChain) find() (value credentials.Value, source string, err er
 		request.Context, cancel = env.WithTimeout(context.Background(), c.clock, instanceMetadataTimeout)
 		defer cancel()
 		value, err = (&credentials.IAM{Endpoint: c.settings.instanceMetadataEndpoint}).RetrieveWithCredContext(request)
-		if err == nil || c.current.AccessKeyID != "" {
+		// If there have been credentials, a failure is an outage of the service. Otherwise this is
+		// probably not EC2, and the error below says how to configure credentials.
+		hadCredentials := c.current.AccessKeyID != ""
+		if err == nil || hadCredentials {
 			return value, "the EC2 instance metadata", err
 		}
 	}
@@ -172,6 +175,8 @@ func (c *credentialChain) readProfile(request *credentials.CredContext) (credent
 func isProfileAbsent(err error) bool {
 	_, homeErr := os.UserHomeDir()
 	noHome := homeErr != nil && err.Error() == homeErr.Error()
+	// A service often runs with the home directory of another user, which it may not read. That
+	// does not configure a source.
 	noFile := errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission)
 	noSection := err.Error() == `section "default" does not exist`
 	return noHome || noFile || noSection

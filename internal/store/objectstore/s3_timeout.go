@@ -12,7 +12,8 @@ const (
 	slowSyncBytesPerSecond = 16 << 20
 	// writeTimeoutFactorMax limits the growth of a writeTimeout.
 	writeTimeoutFactorMax = 32
-	// writeTimeoutMemory is how long a writeTimeout stays raised after a write has last needed that.
+	// writeTimeoutMemory is how long a writeTimeout stays raised, at its highest factor, after the
+	// last write that exceeded the unraised timeout.
 	writeTimeoutMemory = time.Hour
 )
 
@@ -38,7 +39,8 @@ func (t *writeTimeout) factor(now time.Time) int {
 	return t.mu.factor
 }
 
-// require records that a write has needed at least the given factor.
+// require records that a write has exceeded the unraised timeout, and raises the factor to at least
+// the given one.
 func (t *writeTimeout) require(factor int, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -92,6 +92,7 @@ func (t *stallTransport) send(request *http.Request, factor int) (*http.Response
 	defer timer.Stop()
 	request = request.WithContext(ctx)
 	if request.ContentLength > 0 {
+		// The server may sync the object to its disk before it responds.
 		syncTime := time.Duration(request.ContentLength/slowSyncBytesPerSecond) * time.Second
 		body := &requestBody{
 			ReadCloser:      request.Body,

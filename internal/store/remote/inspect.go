@@ -54,8 +54,10 @@ func inspectIndex(
 	if err := objectstore.ReadAt(ctx, store, k.String(), trailer, max(size-trailerLen, 0)); err != nil {
 		return s, nil, err
 	}
-	// The trailer holds FirstOpen at byte 0, the numbers of chunks and of aborted transactions at 8
-	// and 12, and the size of the snapshot at 16. A chunk's entry has its max timestamp at byte 12.
+	// An object holds the batches and then the index: an entry for each chunk of about 1 MiB of
+	// batches, the aborted transactions, the producer snapshot and the trailer. The trailer holds
+	// FirstOpen at byte 0, the numbers of chunks and of aborted transactions at 8 and 12, and the
+	// size of the snapshot at 16. A chunk's entry has its max timestamp at byte 12.
 	chunkBytes := int64(be.Uint32(trailer[8:])) * chunkEntryLen
 	abortedBytes := int64(be.Uint32(trailer[12:])) * abortedEntryLen
 	indexBytes := chunkBytes + abortedBytes + int64(be.Uint32(trailer[16:])) + trailerLen

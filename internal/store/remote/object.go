@@ -42,8 +42,9 @@ type Object struct {
 }
 
 // Build reads the batches of src and indexes them. epoch is the leader epoch of the uploader, and
-// nonce is a random number. If a batch has a wrong CRC or offset, the error wraps
-// commitlog.ErrCorrupt, so corruption of the local log never reaches the object store.
+// nonce is a random part of the object's key, so that two uploads of the same offsets do not
+// overwrite each other. If a batch has a wrong CRC or offset, the error wraps commitlog.ErrCorrupt,
+// so corruption of the local log never reaches the object store.
 func Build(src Source, epoch ident.LeaderEpoch, nonce uint64) (*Object, error) {
 	if src.Size > math.MaxUint32 {
 		return nil, fmt.Errorf("offsets %d to %d have %d bytes, too many for one object", src.Base, src.End, src.Size)
