@@ -17,7 +17,7 @@ var shareDeliveryMutants = []mutant{
 	{
 		name:    "share-deposed-delivers",
 		bug:     "records are delivered without a write, which would fence a deposed leader",
-		oldText: "p.requireWrite()\n\ta.Version = p.version",
+		oldText: "p.markUnwritten()\n\ta.Version = p.version",
 		newText: "a.Version = p.written",
 		tests:   simulatedShareGroup,
 	},

@@ -10,7 +10,7 @@ import (
 // prefers a thread that has state for the task. p.before lists those threads, and a thread's Owned
 // is its previous assignment.
 func (p *taskPlacement) chooseOwners(tasks []Task, owners map[Task]*worker) {
-	p.owned += len(tasks)
+	p.activeCount += len(tasks)
 	q := newTaskQuota(p)
 	// A thread keeps its lowest partitions, so it gives up tasks of all subtopologies alike.
 	byPartition := slices.Clone(tasks)
@@ -37,7 +37,8 @@ func (p *taskPlacement) chooseOwners(tasks []Task, owners map[Task]*worker) {
 	choose(tasks, func(Task) []*worker { return p.workers }) // spreads each subtopology
 }
 
-// formerHolders returns the threads that had a copy of the task in the given role.
+// formerHolders returns the threads that had a copy of the task in the given role. A thread that
+// only has state for it has the zero Role, which is none of them.
 func (p *taskPlacement) formerHolders(t Task, role Role) (holders []*worker) {
 	for _, w := range p.before[t] {
 		if w.Owned[t] == role {
@@ -81,13 +82,13 @@ func newTaskQuota(p *taskPlacement) *taskQuota {
 	threads := len(p.workers)
 	q := &taskQuota{
 		threads:     threads,
-		base:        p.owned / threads,
-		extras:      p.owned % threads,
+		base:        p.activeCount / threads,
+		extras:      p.activeCount % threads,
 		extrasOwned: map[*process]int{},
 	}
 	q.spare = q.extras
 	for _, w := range p.workers {
-		q.extrasOwned[w.process] += max(0, w.owned-q.base)
+		q.extrasOwned[w.process] += max(0, w.activeCount-q.base)
 	}
 	for _, pr := range p.processes {
 		reserved, _ := q.shareOfExtras(pr)
@@ -103,8 +104,8 @@ func (q *taskQuota) shareOfExtras(pr *process) (least, most int) {
 }
 
 func (q *taskQuota) hasRoom(w *worker) bool {
-	if w.owned != q.base {
-		return w.owned < q.base
+	if w.activeCount != q.base {
+		return w.activeCount < q.base
 	}
 	least, most := q.shareOfExtras(w.process)
 	owned := q.extrasOwned[w.process]
@@ -112,9 +113,9 @@ func (q *taskQuota) hasRoom(w *worker) bool {
 }
 
 func (q *taskQuota) add(w *worker) {
-	w.owned++
-	w.process.owned++
-	if w.owned <= q.base {
+	w.activeCount++
+	w.process.activeCount++
+	if w.activeCount <= q.base {
 		return
 	}
 	q.extrasOwned[w.process]++
@@ -126,7 +127,7 @@ func (q *taskQuota) add(w *worker) {
 // leastLoaded returns the candidate with room that owns the fewest tasks, or nil.
 func (q *taskQuota) leastLoaded(candidates []*worker) (best *worker) {
 	for _, w := range candidates {
-		isLighter := best == nil || w.compareOwned(best) < 0
+		isLighter := best == nil || w.compareActiveCounts(best) < 0
 		if isLighter && q.hasRoom(w) {
 			best = w
 		}
@@ -134,10 +135,10 @@ func (q *taskQuota) leastLoaded(candidates []*worker) (best *worker) {
 	return best
 }
 
-// compareOwned orders threads by the number of tasks that they own, and then by the average per
+// compareActiveCounts orders threads by the number of tasks that they own, and then by the average per
 // thread of their processes. It compares the averages by cross-multiplying.
-func (w *worker) compareOwned(other *worker) int {
+func (w *worker) compareActiveCounts(other *worker) int {
 	return cmp.Or(
-		cmp.Compare(w.owned, other.owned),
-		cmp.Compare(w.process.owned*len(other.process.workers), other.process.owned*len(w.process.workers)))
+		cmp.Compare(w.activeCount, other.activeCount),
+		cmp.Compare(w.process.activeCount*len(other.process.workers), other.process.activeCount*len(w.process.workers)))
 }

@@ -91,26 +91,26 @@ func Sticky(threads []Thread, w Workload) []Tasks {
 // taskPlacement is the state of one run of Sticky.
 type taskPlacement struct {
 	Workload
-	workers   []*worker
-	processes []*process
-	before    map[Task][]*worker // the threads that had a copy, or whose process has state on disk
-	copies    map[Task][]*worker // the threads on which a copy has been placed
-	owned     int                // tasks for which an owner has been chosen
-	warmups   int                // warm-up copies that have been placed
+	workers     []*worker
+	processes   []*process
+	before      map[Task][]*worker // the threads that had a copy, or whose process has state on disk
+	copies      map[Task][]*worker // the threads on which a copy has been placed
+	activeCount int                // tasks for which an owner has been chosen
+	warmups     int                // warm-up copies that have been placed
 }
 
 // worker is a Thread with what this run has placed on it.
 type worker struct {
 	*Thread
-	process  *process
-	placed   Tasks
-	owned    int // tasks that are active here once all moves are complete
-	standbys int
+	process     *process
+	placed      Tasks
+	activeCount int // tasks that are active here once all moves are complete
+	standbys    int
 }
 
 type process struct {
-	workers         []*worker
-	owned, standbys int // the sums over its workers
+	workers               []*worker
+	activeCount, standbys int // the sums over its workers
 }
 
 func newTaskPlacement(threads []Thread, w Workload) *taskPlacement {

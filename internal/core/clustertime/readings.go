@@ -84,6 +84,8 @@ func (r *Readings) verdict(im *metadata.Image, self ident.BrokerID, local time.T
 		// unchecked tells the brokers not to wait for a second clock, because none will come.
 		v.unchecked = hasOldBroker || !hasOtherBroker(im, self)
 	}
+	// A broker warns about its own wrong clock. A dedicated controller cannot, so the brokers do
+	// that for it and need its ID.
 	if _, isBroker := r.byBroker[self]; !isBroker && im.Broker(self) == nil {
 		v.dedicatedNode = int32(self)
 	}

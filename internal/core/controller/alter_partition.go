@@ -21,7 +21,9 @@ import (
 // OPERATION_NOT_ATTEMPTED means that the changes do not fit into one metadata entry, or that the
 // request repeats the partition. s has the brokers' sessions and health, and may be nil.
 //
-// A request with Moldau's tagged field schema.RemoteTag changes the metadata of tiered storage instead.
+// A request with Moldau's tagged field schema.RemoteTag changes the metadata of tiered storage
+// instead. That may raise the feature moldau.version, and voters has the levels that the
+// controllers support.
 func AlterPartition(
 	im *metadata.Image, req *kmsg.AlterPartitionRequest, s *Sessions, voters VoterVersions,
 ) (*kmsg.AlterPartitionResponse, []schema.Record) {

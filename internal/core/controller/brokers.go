@@ -45,7 +45,8 @@ func RegisterBroker(
 		resp.BrokerEpoch = int64(before.Epoch)
 		return resp, nil
 	}
-	if s.defersRegistration(im, before) { // a new controller first fences all dead brokers together
+	mustWait := s.noteNewProcess(im, before)
+	if mustWait { // a new controller first fences all dead brokers together
 		resp.ErrorCode = int16(errcode.RequestTimedOut)
 		return resp, nil
 	}
@@ -175,7 +176,8 @@ func isReservedID(id ident.DirectoryID) bool {
 }
 
 // UnregisterBroker removes a broker's registration. Its replicas stay assigned to it, but leave
-// every ISR and ELR. A broker that is still running stops once it sees the change.
+// every ISR and ELR. If those changes do not fit into one batch, the periodic Maintain makes the
+// rest. A broker that is still running stops once it sees the change.
 func UnregisterBroker(
 	im *metadata.Image, req *kmsg.UnregisterBrokerRequest,
 ) (*kmsg.UnregisterBrokerResponse, []schema.Record) {

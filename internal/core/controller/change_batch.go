@@ -57,7 +57,7 @@ func newChangeBatch(im *metadata.Image, s *Sessions) *changeBatch {
 // changeBroker adds rec, which changes a registration, so that later partition changes see it.
 func (b *changeBatch) changeBroker(id ident.BrokerID, rec schema.Record) {
 	b.recs = append(b.recs, rec)
-	b.im, _ = b.im.Apply(b.im.Offset(), b.im.Epoch(), []schema.Record{rec})
+	b.im, _ /* delta */ = b.im.Apply(b.im.Offset(), b.im.Epoch(), []schema.Record{rec})
 	b.brokers[id] = b.im.Broker(id)
 }
 
@@ -86,7 +86,8 @@ func (b *changeBatch) partitions() iter.Seq2[*metadata.Topic, int32] {
 }
 
 // reconcile brings every partition in line with the state of the brokers. It depends only on that
-// state, so Maintain can finish the work if the batch becomes full.
+// state, so Maintain, which the active controller calls periodically, can finish the work if the
+// batch becomes full.
 func (b *changeBatch) reconcile() {
 	for t, n := range b.partitions() {
 		if !b.isSettled(t.Partitions[n]) {
@@ -154,7 +155,8 @@ func brokerDefault(im *metadata.Image, b *metadata.Broker, key string) string {
 }
 
 // configuredMinISR returns the lowest min.insync.replicas of the topic on any of the replicas.
-// Whichever of them leads, its high watermark stands still while the ISR is smaller than that.
+// Whichever of them leads, its high watermark stands still while the ISR is smaller than that. The
+// result is math.MaxInt if no replica is registered, so callers limit it to the replication factor.
 func (b *changeBatch) configuredMinISR(t *metadata.Topic, replicas []ident.BrokerID) int {
 	lowest := math.MaxInt
 	for _, id := range replicas {

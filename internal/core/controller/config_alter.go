@@ -123,7 +123,7 @@ func clearELRs(im *metadata.Image, recs []schema.Record) (changes []schema.Recor
 		return nil, true
 	}
 	// Images are immutable, so this only previews the metadata after recs.
-	next, _ := im.Apply(im.Offset(), im.Epoch(), recs)
+	next, _ /* delta */ := im.Apply(im.Offset(), im.Epoch(), recs)
 	before := newChangeBatch(im, nil /* sessions */)
 	after := newChangeBatch(next, nil /* sessions */)
 	for t, n := range after.partitions() {

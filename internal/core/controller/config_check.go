@@ -185,6 +185,7 @@ func intValue(l config.Layers, scope config.Scope, key string) int64 {
 	if !ok {
 		return 0
 	}
+	// Effective returns the canonical form of a value, which has no spaces.
 	n, err := strconv.ParseInt(l.Effective(k).Value, 10, 64)
 	if err != nil {
 		return 0

@@ -210,7 +210,7 @@ func (d *configDescriber) entry(k *config.Key, e config.Entry) kmsg.DescribeConf
 	c.Source = kmsg.ConfigSource(e.Source)
 	c.ConfigType = kmsg.ConfigType(k.Type)
 	c.IsDefault = e.Source == config.SourceDefault
-	if !e.Null {
+	if !e.Null { // Effective makes the value and the synonyms of a sensitive key null
 		c.Value = &e.Value
 	}
 	if d.docs {

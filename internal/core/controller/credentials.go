@@ -43,7 +43,9 @@ func AlterUserScramCredentials(
 			}
 		}
 	}
-	static := findStaticUsers(im, env) // a password in a node's static config must not outlive a change
+	// The checks of static reject a change after which a password in a node's static config would
+	// still be accepted, or would differ from the stored one.
+	static := findStaticUsers(im, env)
 	for _, d := range req.Deletions {
 		err := checkCredentialName(d.Name, d.Mechanism)
 		if err == nil && im.ScramCredential(d.Name, d.Mechanism) == nil {
@@ -76,6 +78,7 @@ func AlterUserScramCredentials(
 			"of %s again, "+
 			"with their initial passwords; remove that key from the nodes first", config.InitialUsersKey)
 	}
+	// The limit applies to the requested changes, not to the records that accompany them below.
 	if len(users) > operationRecordsMax {
 		requestErr = tooLarge(len(users), "records")
 	}
@@ -94,7 +97,7 @@ func AlterUserScramCredentials(
 		resp.Results = append(resp.Results, result)
 	}
 	// Replaced credentials are recorded as revoked, so that a node whose static config still has
-	// such a password refuses it.
+	// such a password refuses it. That covers a config that the checks above have not seen.
 	if former := formerCredentials(im, recs); len(former) > 0 {
 		recs = append(recs, im.RevocationRecords(former, static.has)...)
 	}

@@ -25,6 +25,8 @@ func ElectLeaders(
 	requested := req.Topics
 	all := req.Topics == nil
 	known := req.ElectionType == electPreferred || req.ElectionType == electUnclean
+	// An unknown type fails a request that selects any partition. Each partition that it names gets
+	// the error too.
 	switch {
 	case !known && (all || len(requested) > 0):
 		resp.ErrorCode = int16(errcode.InvalidRequest)
@@ -111,6 +113,7 @@ func electOne(batch *changeBatch, tp moldau.TopicPartition, kind int8) *apiError
 // canElectPreferred reports whether the first replica is in the ISR, available and healthy.
 func (c *partitionChange) canElectPreferred() bool {
 	preferred := c.replicas[0]
+	// firstAvailable goes by the order of the replicas, not by that of the ISR.
 	return c.firstAvailable(c.isr) == preferred && c.isFitToLead(preferred)
 }
 

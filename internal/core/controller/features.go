@@ -37,7 +37,7 @@ const (
 	// cluster. At level 5, it can hold the schema registry. At level 6, it can hold mirrors and
 	// delegation tokens. A release that lacks the finalized level cannot register.
 	moldauVersionFeature   = "moldau.version"
-	moldauVersion          = 1
+	moldauFollowersVersion = 1
 	moldauSecurityVersion  = 2
 	moldauTieringVersion   = 3
 	moldauOwnershipVersion = 4
@@ -67,7 +67,7 @@ func Bootstrap() []schema.Record {
 		&schema.FeatureLevel{Name: MetadataVersionFeature, Level: MetadataVersion},
 		&schema.FeatureLevel{Name: groupVersionFeature, Level: groupVersion},
 		&schema.FeatureLevel{Name: transactionVersionFeature, Level: transactionVersion},
-		&schema.FeatureLevel{Name: moldauVersionFeature, Level: moldauVersion},
+		&schema.FeatureLevel{Name: moldauVersionFeature, Level: moldauFollowersVersion},
 		&schema.FeatureLevel{Name: metadata.ShareVersionFeature, Level: shareVersion},
 		&schema.FeatureLevel{Name: metadata.StreamsVersionFeature, Level: streamsVersion},
 	}

@@ -51,7 +51,7 @@ func TestUpgradeWaitsForAllBrokers(t *testing.T) {
 	}{
 		{schema.RegisterBroker{Broker: 1, Features: SupportedFeatures()}, 0},
 		{schema.RegisterBroker{Broker: 2, Fenced: true}, 0},
-		{schema.RegisterBroker{Broker: 2, Features: SupportedFeatures()}, moldauVersion},
+		{schema.RegisterBroker{Broker: 2, Features: SupportedFeatures()}, moldauFollowersVersion},
 	} {
 		im = applyEntry(im, []schema.Record{&step.registration})
 		im = applyEntry(im, Upgrade(im, nil))

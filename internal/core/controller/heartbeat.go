@@ -81,6 +81,8 @@ func BrokerHeartbeat(
 func updateLogDirs(batch *changeBatch, b *metadata.Broker, req *kmsg.BrokerHeartbeatRequest) bool {
 	online := []ident.DirectoryID{}
 	cordoned := []ident.DirectoryID{}
+	// Moldau's brokers send all their cordoned directories with every heartbeat, so a null list is
+	// an empty one.
 	for _, dir := range b.LogDirs {
 		if !slices.Contains(req.OfflineLogDirs, [16]byte(dir)) {
 			online = append(online, dir)
@@ -118,6 +120,7 @@ func advanceShutdown(batch *changeBatch, b *metadata.Broker) bool {
 		session.shutdownOffset = batch.im.Offset() + 1
 		s.brokers[b.ID] = session
 	}
+	// batch.im shows b as shutting down, so b itself is not active.
 	hasOthers := false
 	allHaveSeen := true
 	for other := range batch.im.Brokers() {

@@ -86,8 +86,9 @@ type BrokerStatus struct {
 	// ControllerEpoch is the quorum epoch of the active controller, or 0 if none is known. A new
 	// controller gets a heartbeat at once.
 	ControllerEpoch ident.LeaderEpoch
-	// SeeksClock means that no other node's clock has confirmed the broker's time yet. The broker
-	// then sends a heartbeat whenever another broker arrives.
+	// SeeksClock means that no other node's clock has confirmed the broker's time yet. Until one
+	// does, the broker expires nothing by age. The response to a heartbeat compares the clocks, so
+	// the broker then sends one whenever another broker arrives.
 	SeeksClock bool
 	// ReportLog describes a local replica. ok is false while its log is loading. It is called only if
 	// Ready is set, and only for partitions that have no leader in Image.
@@ -102,7 +103,7 @@ type heartbeatNews struct {
 	controllerEpoch                   ident.LeaderEpoch
 	otherBrokers                      int // that are active; 0 unless BrokerStatus.SeeksClock is set
 	// awaitedOffset is the Image's offset while the controller may be waiting for this broker to
-	// report it or its log ends, and otherwise 0.
+	// report that offset, or the end offsets of its logs. It is 0 otherwise.
 	awaitedOffset moldau.Offset
 }
 

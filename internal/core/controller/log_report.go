@@ -94,7 +94,9 @@ func (r LogReport) isBetterThan(other LogReport) bool {
 	return r.Last.compare(other.Last) > 0
 }
 
-// extends reports whether r has every record of other, and is better.
+// extends reports whether r has every record of other, and is better. If other is Unverified, its
+// epochs are only an estimate, here and in isBetterThan. As a follower, such a replica sets aside
+// the records that the leader lacks, so a wrong estimate deletes none.
 func (r LogReport) extends(other LogReport) bool {
 	return !r.Damaged && !r.Unverified && !r.lacks(other.Last) && r.isBetterThan(other)
 }

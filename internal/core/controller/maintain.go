@@ -19,7 +19,8 @@ import (
 //     batch of an earlier command, and
 //  3. adds replicas to the internal topics.
 //
-// It returns at once if it has already found nothing to do in im.
+// It returns at once if it has already found nothing to do in im. A change of the suspects ends
+// that. A change of env alone has no effect until the next metadata record.
 func Maintain(im *metadata.Image, s *Sessions, env Env) []schema.Record {
 	if s.maintained == im.Offset() {
 		return nil

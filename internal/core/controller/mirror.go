@@ -20,9 +20,10 @@ import (
 )
 
 // A mirror copies topics from another cluster, the source. Each of its topics passes through the
-// states mirroring, promoting (nobody writes) and promoted (clients write). A failover is a
-// promotion that does without the source. It may truncate the topics to the mirror's snapshot, a
-// set of offsets at which no transaction is copied only in part.
+// states mirroring, promoting (nobody writes) and promoted (clients write). Copies is true in the
+// first state, and ReadOnly in the first two. A failover is a promotion that does without the
+// source. It may truncate the topics to the mirror's snapshot, a set of offsets at which no
+// transaction is copied only in part.
 
 // skippedRangesMax limits the ranges of skipped offsets that the metadata keeps for a partition.
 // The mirror skips offsets that the source has deleted before they were copied. The ranges tell the
@@ -91,7 +92,7 @@ func createMirror(im *metadata.Image, c *wire.MirrorChange, env Env) ([]schema.R
 		return nil, apiErrorf(errcode.InvalidRequest, "%v", err)
 	}
 	for _, pattern := range slices.Concat(c.TopicPatterns, c.GroupPatterns) {
-		if _, err := regexp.Compile(strings.TrimPrefix(pattern, "!")); err != nil {
+		if _, err := regexp.Compile(strings.TrimPrefix(pattern, "!")); err != nil { // "!" excludes names
 			return nil, apiErrorf(errcode.InvalidRegularExpression, "%.300v", err)
 		}
 	}
@@ -202,7 +203,7 @@ func addMirrorPartitions(
 		return nil, apiErrorf(errcode.TopicAlreadyExists,
 			"the topic %q already exists in this cluster, and does not belong to the mirror %q", t.Name, c.Mirror)
 	case int(c.Partitions) <= len(t.Partitions):
-		return nil, nil
+		return nil, nil // nothing to add; if the source has recreated the topic, its leaders stop copying
 	case !t.Mirror.Copies():
 		return nil, apiErrorf(errcode.PolicyViolation, "the topic %q is %s", t.Name, t.Mirror.State)
 	case !t.Mirror.SourceTopicID.IsZero() && t.Mirror.SourceTopicID != c.SourceTopicID:
@@ -333,8 +334,8 @@ func storeMirrorCheckpoints(im *metadata.Image, c *wire.MirrorChange) (recs []sc
 		if t == nil || !t.Mirror.Copies() || t.Mirror.Mirror != c.Mirror {
 			continue
 		}
-		p := t.Mirror.Partitions[checkpoint.Partition]
 		exists := checkpoint.Partition >= 0 && int(checkpoint.Partition) < len(t.Partitions)
+		p := t.Mirror.Partitions[checkpoint.Partition] // a map, so zero if the partition has no entry
 		if !exists || checkpoint.AtMs <= p.CheckpointMs {
 			continue
 		}
@@ -369,7 +370,8 @@ func resumeMirrorTopics(im *metadata.Image, c *wire.MirrorChange) ([]schema.Reco
 	if apiErr != nil {
 		return nil, apiErr
 	}
-	// The metadata log rejects the records as a whole if they exceed the size of an entry.
+	// The metadata log rejects the records as a whole if they exceed the size of an entry. Without
+	// the brokers' sessions, the changes ignore their health, which Maintain acts on anyway.
 	batch := newChangeBatch(im, nil /* sessions */)
 	for _, t := range topics {
 		if resumed := t.Mirror.MirrorTopic; resumed.Stopped != "" {

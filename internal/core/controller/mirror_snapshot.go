@@ -83,7 +83,9 @@ func hasEpochsOf(t *metadata.Topic, s *schema.TopicSnapshot) bool {
 
 // failOverToSnapshot starts the failover of all topics that a mirror copies. Each partition's
 // snapshot gets a FailoverEpoch, which is the next leader epoch. From that epoch on, the replicas
-// discard the copied records that follow the snapshot.
+// discard the copied records that follow the snapshot. The mirror's task has checked with
+// failover.Check that the snapshot with this time is not provisional, and that the logs still hold
+// it.
 func failOverToSnapshot(im *metadata.Image, c *wire.MirrorChange, env Env, now time.Time) ([]schema.Record, *apiError) {
 	if s := im.MirrorSnapshot(c.Mirror); s == nil || s.TakenMs != c.SnapshotMs {
 		return nil, errSnapshotReplaced(c.Mirror)
@@ -100,6 +102,8 @@ func failOverToSnapshot(im *metadata.Image, c *wire.MirrorChange, env Env, now t
 		}
 		final := &schema.TopicSnapshot{TopicID: t.ID}
 		for i, p := range t.Partitions {
+			// A partition that is newer than the snapshot gets zero offsets, because all its
+			// records follow the snapshot.
 			s, _ := t.Mirror.PartitionSnapshot(int32(i))
 			s.FailoverEpoch = p.LeaderEpoch + 1
 			final.Partitions = append(final.Partitions, s)

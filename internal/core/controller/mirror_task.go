@@ -12,7 +12,8 @@ import (
 // topic's first partition, so that leader elections also choose the task's broker.
 
 // raiseTaskEpoch fences all earlier requests of a mirror's task (ADR 0081). Only the current leader
-// of the state topic may do that, so a task that has been replaced cannot fence its successor.
+// of the state topic may do that, so a task that has been replaced cannot fence its successor. The
+// task names that topic in c.TopicID. The caller has checked that the mirror exists.
 func raiseTaskEpoch(im *metadata.Image, c *wire.MirrorChange) ([]schema.Record, *apiError) {
 	state := im.TopicByID(c.TopicID)
 	if state == nil || state.Partitions[0].LeaderEpoch != c.LeaderEpoch {

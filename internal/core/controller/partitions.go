@@ -42,6 +42,7 @@ func CreatePartitions(
 		apiErr.writeTo(&rt.ErrorCode, &rt.ErrorMessage)
 		resp.Topics = append(resp.Topics, rt)
 	}
+	// The request fails as a whole. What it was charged against the client's quota is not refunded.
 	if len(recs) > operationRecordsMax {
 		for i := range resp.Topics {
 			tooManyRecords(len(recs)).writeTo(&resp.Topics[i].ErrorCode, &resp.Topics[i].ErrorMessage)

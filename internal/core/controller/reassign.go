@@ -96,6 +96,8 @@ func (c *partitionChange) cancelReassignment(tp moldau.TopicPartition) *apiError
 	if c.Original == nil {
 		return apiErrorf(errcode.NoReassignmentInProgress, "no reassignment of %v is in progress", tp)
 	}
+	// If the topic does not set the config, each broker has its own default. One that could be
+	// elected uncleanly is enough.
 	allowsUnclean := func(id ident.BrokerID) bool { return c.batch.allowsUnclean(c.topic, id) }
 	if !c.isSafeToKeepOnly(c.Original) && !slices.ContainsFunc(c.Original, allowsUnclean) {
 		return apiErrorf(errcode.InvalidReplicaAssignment,

@@ -34,6 +34,8 @@ func (c *partitionChange) electFromReports() {
 		return
 	}
 	// An operator's request or unclean.leader.election.enable consents to a loss of records.
+	// c.unclean records that consent, and the other replicas then delete the records that the new
+	// leader lacks. Without it, they set them aside for an operator.
 	mayBeUnclean := c.forceUnclean || c.batch.allowsUnclean(c.topic, leader)
 	switch {
 	case e.hasSecondOpinion(): // the best log is complete
@@ -76,6 +78,8 @@ func (e recoveryElection) hasIntactELRMember() bool {
 }
 
 // expectsReport reports whether one of the replicas is running, and its report is still on its way.
+// It needs the sessions. A batch without them has no reports and forces no election, so it never
+// gets here.
 func (e recoveryElection) expectsReport(replicas []ident.BrokerID) bool {
 	c := e.change
 	return slices.ContainsFunc(replicas, func(id ident.BrokerID) bool {
@@ -123,7 +127,8 @@ func (e recoveryElection) bestReplica() ident.BrokerID {
 	return inSync
 }
 
-// bestOf returns the first of ids with the best readable log, or NoBroker.
+// bestOf returns the first of ids with the best readable log, or NoBroker. A log is unreadable if
+// it could not be opened. A damaged one is open but known to be faulty, and can still be the best.
 func (e recoveryElection) bestOf(ids []ident.BrokerID) (ident.BrokerID, LogReport) {
 	best := ident.NoBroker
 	var bestLog LogReport

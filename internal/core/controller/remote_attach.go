@@ -56,7 +56,7 @@ type attacher struct {
 
 func (a *attacher) add(recs ...schema.Record) {
 	a.recs = append(a.recs, recs...)
-	a.im, _ = a.im.Apply(a.im.Offset(), a.im.Epoch(), recs)
+	a.im, _ /* delta */ = a.im.Apply(a.im.Offset(), a.im.Epoch(), recs)
 }
 
 func (a *attacher) run() *apiError {
@@ -227,7 +227,7 @@ func (a *attacher) attach() *apiError {
 	}
 	a.add(rec, metadata.SetOwnership(rec.TopicID, ownership))
 	// Skip the producer IDs in the logs, and those that the cluster that wrote them may still
-	// allocate.
+	// allocate. Nothing is skipped if this cluster's next ID is above those in the logs already.
 	if a.req.NextProducerID > a.im.NextProducerID() {
 		a.add(&schema.ProducerIDs{Broker: ident.NoBroker, Epoch: -1, Next: a.req.NextProducerID + producerIDRange})
 	}

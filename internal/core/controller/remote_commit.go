@@ -35,7 +35,7 @@ func CommitRemoteLogs(
 		}
 		if len(changed) > 0 {
 			recs = append(recs, changed...)
-			im, _ = im.Apply(im.Offset(), im.Epoch(), changed) // for a later change of this partition
+			im, _ /* delta */ = im.Apply(im.Offset(), im.Epoch(), changed) // for a later change of this partition
 		}
 		results = append(results, schema.RemoteCommitResult{Version: im.RemoteLog(c.Topic, c.Partition).Version()})
 	}
@@ -106,7 +106,7 @@ func reindexSegment(log *metadata.RemoteLog, c metadata.RemoteLogChange) ([]sche
 		page.Partition = c.Partition
 		page.LeaderEpoch = c.LeaderEpoch
 		if i := slices.IndexFunc(page.Append, segment.SameObject); i >= 0 {
-			page.Append[i] = segment
+			page.Append[i] = segment // each page has its own copy of the segments
 		}
 		// The first record clears the log, and together they append all its segments again.
 		recs = append(recs, &schema.RemoteLog{RemoteLogChange: page, Version: log.Version() + 1, Clear: len(recs) == 0})

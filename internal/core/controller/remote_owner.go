@@ -49,6 +49,8 @@ func ChangeOwner(im *metadata.Image, c *schema.OwnerChange, voters VoterVersions
 	// prevailed. A finding about another generation is out of date.
 	for _, claim := range c.Lost {
 		if im.Owns(claim.Topic) && im.Ownership(claim.Topic).Generation == claim.Generation {
+			// Former is the cluster from which this one took the topic over, if any. A later
+			// takeover needs it only if the topic has no claim, because a claim names its owner.
 			former := im.Ownership(claim.Topic).Former
 			recs = append(recs, disownTopic(im, claim.Topic, former.Owner)...)
 			if im.TopicByID(claim.Topic) != nil { // the objects of a deleted topic are not worth a dispute
@@ -117,7 +119,7 @@ func withSkippedEpochs(im *metadata.Image, recs []schema.Record, voters VoterVer
 	if nodeWithout(im, voters, moldauVersionFeature, moldauOwnershipVersion) != nil {
 		return recs // that node would ignore SkippedEpochs, and compute other epochs
 	}
-	after, _ := im.Apply(im.Offset(), im.Epoch(), recs)
+	after, _ /* delta */ := im.Apply(im.Offset(), im.Epoch(), recs)
 	if after.Feature(moldauVersionFeature) < moldauOwnershipVersion {
 		recs = withOwnershipLevel(im, recs, voters)
 	}
@@ -217,7 +219,7 @@ func isRival(own schema.Heartbeat, c *schema.OwnerChange) bool {
 
 // DisownAsCopy is Disown for a cluster whose original may be running. Both have the same topic IDs, so
 // it also marks the topics without tiered storage. If the copy tiered one of them first, the original
-// would later find foreign records in its place.
+// would later find foreign records in its place. These marks alone do not raise the feature level.
 func DisownAsCopy(im *metadata.Image, voters VoterVersions) []schema.Record {
 	recs := Disown(im, voters)
 	for t := range im.Topics() {

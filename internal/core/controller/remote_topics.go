@@ -117,7 +117,7 @@ func clearRemoteLogs(im *metadata.Image, recs []schema.Record) (changes []schema
 	if len(candidates) == 0 {
 		return nil, true
 	}
-	next, _ := im.Apply(im.Offset(), im.Epoch(), recs)
+	next, _ /* delta */ := im.Apply(im.Offset(), im.Epoch(), recs)
 	batch := newChangeBatch(next, nil /* sessions */)
 	for _, name := range candidates {
 		if !im.Tiered(name) || next.Tiered(name) {

@@ -32,7 +32,9 @@ type Sessions struct {
 	maintained moldau.Offset
 	holdUntil  time.Duration // on clock; until then a new controller may wait before it fences
 
-	arrivals map[ident.BrokerID]arrival // until when DNS caches may hold each broker's old address
+	// arrivals has the start of each broker's process. Its address may have changed, so it gets no
+	// preferred leaderships back while the DNS caches of clients may hold the old one.
+	arrivals map[ident.BrokerID]arrival
 
 	detector  health.Detector // suspects brokers that are unhealthy, but not yet fenced
 	reviewAt  time.Duration   // of the next ReviewHealth, on clock; zero before the first
@@ -93,9 +95,11 @@ func (s *Sessions) isHolding(im *metadata.Image) bool {
 	return false
 }
 
-// defersRegistration reports whether a broker's new process must wait until FenceExpired has fenced
-// its previous registration together with other dead brokers. previous is nil if there is none.
-func (s *Sessions) defersRegistration(im *metadata.Image, previous *metadata.Broker) bool {
+// noteNewProcess ends the session of a broker's previous registration, which is nil if there is
+// none. It reports whether the new process must wait until FenceExpired has fenced that
+// registration together with other dead brokers. The caller has rejected the new process as a
+// duplicate if the previous one is still connected.
+func (s *Sessions) noteNewProcess(im *metadata.Image, previous *metadata.Broker) (mustWait bool) {
 	if previous == nil || previous.Fenced || s.holdUntil == 0 { // 0: AwaitBrokers was not called
 		return false
 	}

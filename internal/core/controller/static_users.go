@@ -144,8 +144,10 @@ func (s staticUsers) checkNewPassword(name string, replaces bool, env Env) *apiE
 	return nil
 }
 
-// ConfirmStaticPasswords returns the users whose password req sets to the only one that static has. It
-// derives one key for each static user that req names, so it should not run on the quorum's goroutine.
+// ConfirmStaticPasswords returns the users to whom req gives the password that they have in static.
+// A user may be listed there several times, for example once per listener, and all its entries must
+// match. It derives one key for each static user that req names, so it should not run on the
+// quorum's goroutine.
 func ConfirmStaticPasswords(req *kmsg.AlterUserSCRAMCredentialsRequest, static []config.StaticUser) []string {
 	upsertions := map[string]kmsg.AlterUserSCRAMCredentialsRequestUpsertion{}
 	for _, u := range req.Upsertions {

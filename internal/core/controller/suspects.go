@@ -46,7 +46,9 @@ func ReviewHealth(
 	}
 }
 
-// tolerance returns the session timeout that is set explicitly on the controller or on b, or zero.
+// tolerance returns the session timeout that is set explicitly on the controller or on b, or zero
+// if there is none. An operator who sets it wants outages of that length to be sat out. Silence
+// alone then makes no suspect, and followers must have missed b for that long.
 func (s *Sessions) tolerance(b *metadata.Broker, env Env) time.Duration {
 	if _, ok := env.Static[SessionTimeoutKey]; ok {
 		return s.timeout

@@ -242,7 +242,8 @@ func RemoveExpiredTokens(im *metadata.Image, now time.Time) (recs []schema.Recor
 }
 
 // RemoveAllTokens returns the records that delete every token. It is used after metadata has been
-// lost, because the lost records may have revoked any of the tokens.
+// lost, because the lost records may have revoked any of the tokens. None may stay valid meanwhile,
+// so operationRecordsMax does not apply.
 func RemoveAllTokens(im *metadata.Image) (recs []schema.Record) {
 	for t := range im.DelegationTokens() {
 		recs = append(recs, &schema.RemoveDelegationToken{ID: t.ID})

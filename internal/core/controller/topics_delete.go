@@ -53,6 +53,7 @@ func DeleteTopics(
 			}
 		}
 	}
+	// The request fails as a whole. What it was charged against the client's quota is not refunded.
 	if len(recs) > operationRecordsMax {
 		for i := range resp.Topics {
 			tooLarge(len(recs), "records").writeTo(&resp.Topics[i].ErrorCode, &resp.Topics[i].ErrorMessage)

@@ -244,7 +244,9 @@ func (b *Builder) addCopy(source record.Batch, original record.Excerpt) error {
 	return nil
 }
 
-// addStreamed emits the copy of a record that is too large to decode, as a batch of its own.
+// addStreamed emits the copy of a record that is too large to decode, as a batch of its own. The
+// record's headers are not decoded, so it keeps all of them, also those of its earlier dead
+// letters.
 func (b *Builder) addStreamed(source record.Batch, o dlq.Origin) error {
 	if err := b.flush(); err != nil {
 		return err

@@ -69,8 +69,10 @@ func NewCandidate(
 		}
 		included[name] = topic
 		record.Topics = append(record.Topics, name)
-		// A snapshot is provisional if a topic is in none yet, so that nothing has held back its
-		// compaction. No failover returns to such a snapshot.
+		// The mirror compacts a topic only up to its last snapshot. A topic that is in none yet may
+		// have lost records to later ones of their keys, so no failover returns to its first
+		// snapshot. That one is provisional: it only holds back compaction, so that the next is
+		// usable.
 		record.Provisional = record.Provisional || t.Mirror.Snapshot == nil
 		c.Change.TopicSnapshots = append(c.Change.TopicSnapshots, topic)
 	}

@@ -25,7 +25,8 @@ var ErrNoSnapshot = errors.New("the mirror has no snapshot yet")
 // the reason. It applies both before the failover and after the leaders have truncated their logs.
 func Check(im *metadata.Image, mirror string, topics []string, current Positions) error {
 	s := im.MirrorSnapshot(mirror)
-	// A provisional snapshot has a topic whose compaction no earlier snapshot has held back.
+	// The first snapshot of a topic is provisional: the mirror may have compacted its records
+	// because of later ones. It holds back compaction from then on, so that the next one is usable.
 	if s == nil || s.Provisional {
 		return ErrNoSnapshot
 	}
@@ -47,6 +48,7 @@ func Check(im *metadata.Image, mirror string, topics []string, current Positions
 		case t.Mirror.Snapshot == nil || !t.Mirror.ReadOnly():
 			return fmt.Errorf("the topic %q was switched over separately after the snapshot", name)
 		}
+		// The mirror always sets the source's cleanup.policy on the topic, so no default applies.
 		policy := im.Config(metadata.Resource{Type: schema.TopicResource, Name: name})["cleanup.policy"]
 		for i, p := range t.Mirror.Snapshot.Partitions {
 			if err := checkPartition(t, i, p, current, strings.Contains(policy, "compact")); err != nil {
@@ -67,6 +69,7 @@ func checkPartition(
 	// than before. The source may have deleted some since, or compacted them because of records
 	// that follow the snapshot.
 	wasCopiedAgain := p.IntactEnd < s.End
+	// The mirror skips the offsets that the source has deleted before they were copied.
 	hasSkipped := slices.ContainsFunc(p.Skipped, func(r schema.OffsetRange) bool {
 		return r.Start < s.End && r.End > s.Start
 	})

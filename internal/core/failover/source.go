@@ -127,10 +127,14 @@ func (s *Snapshot) inherit(
 	if t.Mirror.Snapshot == nil && slices.Contains(own.Topics, t.Name) {
 		return fmt.Errorf("the source is copying the topic %q anew from a third cluster", t.Name)
 	}
-	if t.Mirror.Snapshot == nil { // the third cluster has deleted it
+	// A topic that is newer than the snapshot has an empty one, so the third cluster has deleted
+	// this topic. Nothing more is copied, and a failover keeps all its records.
+	if t.Mirror.Snapshot == nil {
 		return nil
 	}
 	for i := range partitions {
+		// A partition that is newer than the snapshot gets zero offsets, because all its records
+		// follow the snapshot.
 		inherited, _ := t.Mirror.PartitionSnapshot(int32(i))
 		if inherited.End > partitions[i].End {
 			return fmt.Errorf("the source lacks records of its own snapshot in %v", partitionName(t, i))

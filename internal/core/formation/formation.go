@@ -69,7 +69,9 @@ type Report struct {
 	Leader   *Replica  `json:"leader,omitempty"`
 	Brokers  []Broker  `json:"brokers,omitempty"`
 
-	Seats    map[ident.BrokerID]Seat `json:"seats,omitempty"`    // why former voters are missing
+	// Seats tells a joining node whether a former voter with its ID is expected back (Reserved) or
+	// was removed by an operator (Removed).
+	Seats    map[ident.BrokerID]Seat `json:"seats,omitempty"`
 	Recovery *Recovery               `json:"recovery,omitempty"` // the latest from a lost majority, if any
 	// MetadataEnd is the end offset of the node's metadata log, or 0 while that is not open.
 	MetadataEnd moldau.Offset `json:"metadata_end,omitempty"`

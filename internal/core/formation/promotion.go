@@ -9,8 +9,8 @@ import (
 
 // Promotion says whether a node asks to become a voter for the first time. The node stores it and
 // resets it to Never once the request is settled, so an operator's later removal of the voter is
-// final. A node ID that is a voter, or whose place among the voters is reserved, needs no
-// promotion; see [Quorum.Expects].
+// final. A node whose ID is that of a voter, or whose place among the voters is reserved, becomes a
+// voter even after that reset; see [Quorum.Expects].
 type Promotion string
 
 // The promotions.

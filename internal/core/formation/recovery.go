@@ -61,7 +61,8 @@ func CheckRecoverable(self Report, voters []Replica, results []Result) error {
 		if other == nil || other.State != Member || other.ClusterID != self.ClusterID {
 			continue
 		}
-		// This node is stopped, so another node that still names it as the leader is out of date.
+		// This node is stopped, so another node that still names it as the leader is out of date. A
+		// node that has this node's ID, such as its replacement, means itself, and is believed.
 		namesStoppedLeader := other.Leader != nil && other.Leader.ID == self.Self.ID && other.Self.ID != self.Self.ID
 		if other.Leader != nil && !namesStoppedLeader {
 			return fmt.Errorf("%w: %s says that node %d is the active controller; start this node instead",
@@ -73,7 +74,7 @@ func CheckRecoverable(self Report, voters []Replica, results []Result) error {
 	}
 	if len(running) == 0 {
 		// No other node shows that the quorum works. Even a sole voter may need a recovery, to
-		// supersede another one.
+		// begin a later generation than a rival recovery on another node.
 		return nil
 	}
 	running[self.Self.Directory] = true

@@ -94,7 +94,8 @@ const (
 )
 
 // Start returns the end of the recovered metadata log before its first new entry. FormerEnd is the
-// end of the survivor's log before the recovery.
+// end of the survivor's log before the recovery. Unlike skip it has no random part, because the
+// nodes of rival recoveries never exchange metadata.
 func (r *Recovery) Start() LogEnd {
 	return LogEnd{
 		Offset: r.FormerEnd.Offset + moldau.Offset(r.strides()*offsetStride),
@@ -142,7 +143,7 @@ func (r *Recovery) Records(s *Survivor, founder ident.DirectoryID) iter.Seq[sche
 	// Disown returns the records that make the tiered topics read-only.
 	changes = append(changes, controller.Disown(s.Image, nil /* voters */)...)
 	start := r.Start()
-	im, _ := s.Image.Apply(start.Offset-1, start.Epoch, changes)
+	im, _ /* delta */ := s.Image.Apply(start.Offset-1, start.Epoch, changes)
 	return func(yield func(schema.Record) bool) {
 		for rec := range im.Records() {
 			if p, ok := rec.(*schema.Partition); ok {

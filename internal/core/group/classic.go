@@ -79,6 +79,8 @@ func (c *classicGroup) groupType() groupType { return groupTypeClassic }
 
 func (c *classicGroup) memberProtocolType() string { return c.protocolType }
 
+// snapshot returns a copy from which reads are answered while later changes are uncommitted. It
+// shares pendingMembers, handover and unowned, which only operations on the live group rely on.
 func (c *classicGroup) snapshot() membership {
 	copied := *c
 	copied.members = nil
@@ -157,7 +159,8 @@ func (op classicOp) persistGroup(assignments map[string][]byte) {
 	v.Generation = op.generation
 	v.CurrentStateTimestamp = op.now.UnixMilli()
 	if len(op.members) > 0 {
-		v.Protocol, v.Leader = &op.protocol, &op.leader
+		v.Protocol = new(op.protocol)
+		v.Leader = new(op.leader)
 	}
 	for _, m := range op.members {
 		v.Members = append(v.Members, m.toRecord(op.protocol, assignments[m.id]))
@@ -232,7 +235,8 @@ func (c *classicGroup) supportsProtocols(protocolType string, list []protocol) b
 	})
 }
 
-// countSupporters returns the number of members that support each protocol.
+// countSupporters returns the number of members that support each protocol. No member has a
+// protocol twice, because duplicates are dropped when it joins.
 func (c *classicGroup) countSupporters() map[string]int {
 	counts := map[string]int{}
 	for _, m := range c.members {

@@ -102,7 +102,8 @@ func (g *group) replayConsumerRecord(r *ConsumerGroupRecord) {
 }
 
 // restartDeadlines gives every member new timeouts after a load. It also drops the members that
-// have assignment records but no member record.
+// have assignment records but no member record. A member is written and removed as a whole, so
+// these are remains of members that have left, and every load drops them again.
 func (c *consumerGroup) restartDeadlines(op *groupOp) {
 	for id, m := range c.members { // order does not matter: members are independent
 		if m.ConsumerMember == nil {

@@ -33,6 +33,8 @@ func (op *consumerOp) upgradeFromClassic() *rejection {
 			"cannot upgrade classic group %s: it has %d members and the limit for a consumer group is %d",
 			op.id, len(members), op.cfg.Consumers.MembersMax)
 	}
+	// A rejection below discards the records. Deadlines that were set for them expire without
+	// effect.
 	op.writeClassicTombstone() // classic stays unchanged until the records are replayed
 	for _, m := range members {
 		info, assigned, err := m.toConsumerMember(classic.protocol, op.cluster)
@@ -210,7 +212,8 @@ func (m *member) toConsumerMember(
 	}
 	i := slices.IndexFunc(classic.Protocols, func(p schema.ClassicProtocol) bool { return p.Name == protocol })
 	if i > 0 {
-		// The group's selected protocol must come first.
+		// A consumer group reads the subscription of a classic member from its first protocol, and
+		// expects that protocol in its SyncGroup. So the group's selected protocol must come first.
 		classic.Protocols[0], classic.Protocols[i] = classic.Protocols[i], classic.Protocols[0]
 	}
 	c, _, err := decodeClassicMember(classic, m.client)

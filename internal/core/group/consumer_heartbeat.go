@@ -58,6 +58,8 @@ func (op *consumerOp) handleHeartbeat(hb *Heartbeat) (*kmsg.ConsumerGroupHeartbe
 	if id == "" {
 		id = hb.NewMemberID
 	}
+	// As in Kafka, a full group also rejects a static member that would only replace its old member
+	// ID.
 	if limit := op.cfg.Consumers.MembersMax; !op.working.hasRoomFor(id, limit) {
 		return nil, rejectf(errcode.GroupMaxSizeReached, "the group has reached its maximum size of %d members", limit)
 	}
@@ -68,7 +70,9 @@ func (op *consumerOp) handleHeartbeat(hb *Heartbeat) (*kmsg.ConsumerGroupHeartbe
 	if rej != nil {
 		return nil, rej
 	}
-	if !op.hasConsumerRecords() { // this request replaces the classic group
+	// The group itself changes only when the records are replayed. If it is no consumer group yet,
+	// this request replaces the classic group.
+	if !op.isConsumerGroup() {
 		op.dismissClassicRequests()
 	}
 	op.maybeBumpEpoch(changed || !op.working.persisted) // a new group needs its epoch record
@@ -86,7 +90,7 @@ func (op *consumerOp) handleHeartbeat(hb *Heartbeat) (*kmsg.ConsumerGroupHeartbe
 // upgrades a classic group (G-12, G-29).
 func (op *consumerOp) ensureConsumerGroup(joins bool) *rejection {
 	switch {
-	case op.hasConsumerRecords():
+	case op.isConsumerGroup():
 		return nil
 	case op.shareGroup() != nil || op.streamsGroup() != nil:
 		return rejectf(errcode.GroupIDNotFound, "group %s is a %s group, not a consumer group",
@@ -321,7 +325,7 @@ func (op *consumerOp) heartbeatResponse(
 func (op *consumerOp) handleLeave(
 	req *kmsg.ConsumerGroupHeartbeatRequest,
 ) (*kmsg.ConsumerGroupHeartbeatResponse, *rejection) {
-	if !op.hasConsumerRecords() {
+	if !op.isConsumerGroup() {
 		return nil, rejectf(errcode.GroupIDNotFound, "consumer group %s not found", op.id)
 	}
 	m, rej := op.working.findMember(req.MemberID, req.InstanceID)
@@ -331,7 +335,7 @@ func (op *consumerOp) handleLeave(
 	if req.MemberEpoch == StaticLeaveEpoch {
 		kept := m.assigned.toRecord()
 		for _, t := range kept {
-			clear(t.AssignmentEpochs) // the departed member must no longer be able to commit
+			clear(t.AssignmentEpochs) // its successor owns the partitions from the join epoch, 0, on
 		}
 		op.write(schema.CurrentAssignmentKind, m.id, &schema.CurrentAssignment{
 			Epoch:    StaticLeaveEpoch,

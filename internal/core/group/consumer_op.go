@@ -116,9 +116,9 @@ func (op *consumerOp) deleteGroup() {
 	op.write(schema.ConsumerGroupKind, "" /* name */, nil /* tombstone */)
 }
 
-// hasConsumerRecords reports whether the group is a consumer group with a live record. A load drops
+// isConsumerGroup reports whether the group is a consumer group with a live record. A load drops
 // the members that lack a member record, which can leave a group without any.
-func (g *group) hasConsumerRecords() bool {
+func (g *group) isConsumerGroup() bool {
 	c := g.consumerGroup()
 	return c != nil && c.exists()
 }

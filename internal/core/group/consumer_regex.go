@@ -129,7 +129,8 @@ func (op *consumerOp) requestStaleRegexes(m *consumer, canDescribe func(string) 
 }
 
 // isRegexStale reports whether an expression has no result, or one that predates a topic. Results
-// also expire after a while, because permissions can change.
+// also expire after a while, because permissions can change. A result imported from Apache Kafka,
+// whose metadata offset is from that cluster, may be replaced only then.
 func (op *consumerOp) isRegexStale(expression string) bool {
 	e := op.working.regexes[expression]
 	if e == nil {

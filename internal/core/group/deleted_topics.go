@@ -64,7 +64,9 @@ func (o *Offset) adoptTopic(im *metadata.Image, name string) {
 	}
 }
 
-// isOfDeletedTopic reports whether im shows that the offset's topic was deleted.
+// isOfDeletedTopic reports whether im shows that the offset's topic was deleted. im cannot lag
+// behind the offset: a coordinator's first image includes its election, and so every topic that its
+// predecessors knew.
 func (o Offset) isOfDeletedTopic(im *metadata.Image, name string) bool {
 	t := im.Topic(name)
 	hasMetadata := im.Offset() != noOffset // the image is empty after a load

@@ -34,7 +34,9 @@ type group struct {
 	// The membership method chooses between these two. A conversion replaces one with the other.
 	classicGroup   classicGroup
 	heartbeatGroup heartbeatMembership // a consumer, share or streams group; nil for a classic one
-	emptySince     time.Time           // when the last member left
+	// emptySince is when the last member left. While there are members it does not affect expiry,
+	// and may be the time of the latest classic group record.
+	emptySince time.Time
 
 	deadlines      deadlineTable // of the members of heartbeatGroup
 	topicsHashedAt moldau.Offset // metadata offset at which the subscribed topics were last hashed
@@ -97,6 +99,7 @@ func (g *group) Due() (at time.Time, ok bool) {
 func (g *group) replayGroupMetadata(v *kmsg.GroupMetadataValue) {
 	g.emptySince = time.Time{}
 	if v != nil {
+		// Old records have the timestamp -1. Their offsets then expire by their commit times alone.
 		g.emptySince = time.UnixMilli(v.CurrentStateTimestamp)
 	}
 	g.classicGroup.replay(v)

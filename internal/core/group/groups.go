@@ -27,7 +27,9 @@ type Groups struct {
 	timers          rsm.DeadlineQueue[*group]
 	nextExpiryCheck time.Time       // when to scan for expired offsets
 	cluster         *metadata.Image // latest metadata image; empty after a load
-	stateLeaders    stateLeaders    // reveals elections in __share_group_state, which may lose state
+	// stateLeaders sums up the leader epochs of __share_group_state. An election there may lose
+	// delivery state, so share groups check theirs when it changes.
+	stateLeaders stateLeaders
 	// lastRemoval is the offset of the latest record that removed a group. A reply that says that a
 	// group does not exist depends on it.
 	lastRemoval moldau.Offset
@@ -80,7 +82,9 @@ func (gs *Groups) Replay(at moldau.Offset, r Record) {
 		return
 	}
 	if c, ok := r.(*OffsetCommitRecord); ok && *c == leadershipProof() {
-		return // it only proves this broker's leadership, so no other reply has to wait for it
+		// This tombstone removes nothing, so no other reply has to wait for it. It is written for a
+		// reply that a deposed coordinator, which cannot commit a record, must not send.
+		return
 	}
 	g := gs.byID[r.Group()]
 	if g == nil {

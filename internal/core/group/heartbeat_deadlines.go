@@ -14,7 +14,7 @@ type deadlineTable struct {
 }
 
 // memberDeadlines holds the timeouts of one member. The member is removed when any of them passes;
-// a zero time is unset.
+// a zero time is unset. A member always has a session deadline.
 type memberDeadlines struct {
 	session time.Time // for the next heartbeat
 	revoke  time.Time // for acknowledging a revocation
@@ -84,7 +84,8 @@ type memberExpiry struct {
 	since time.Time
 }
 
-// expireHeartbeatMembers removes the members of op.heartbeatGroup whose deadline has passed.
+// expireHeartbeatMembers removes the members of a consumer, share or streams group
+// (op.heartbeatGroup) whose deadline has passed.
 func (op *groupOp) expireHeartbeatMembers() {
 	var members []string
 	for _, id := range op.deadlines.collectExpired(op.now) {
@@ -121,7 +122,7 @@ func (op *groupOp) restartDeadlines() {
 		m.renewSession(op.now)
 	}
 	if op.heartbeatGroup != nil {
-		op.emptySince = op.now // the real time is not persisted
+		op.emptySince = op.now // in case it is empty; the real time is not persisted
 		op.heartbeatGroup.restartDeadlines(op)
 	}
 }

@@ -25,6 +25,8 @@ func (op classicOp) recordTrigger(cause Cause, m *member, reason *string) {
 		op.unowned = nil
 	}
 	op.rebalance.addTrigger(Trigger{op.now, cause, m.identity(), deref(reason)})
+	// Effects go to the broker, which keeps the journal. This one shows the rebalance while it is
+	// in progress, and finishJournalEntry emits the entry again when it is complete.
 	if began {
 		op.out.Effects = append(op.out.Effects, op.rebalance.entry)
 	}

@@ -85,7 +85,8 @@ func (s *shareGroup) sessionTimeout(op *groupOp, _ string) time.Duration {
 }
 
 // restartDeadlines gives every member a new session timeout after a load. It also drops the members
-// that have assignment records but no member record.
+// that have assignment records but no member record. A member is written and removed as a whole, so
+// these are remains of members that have left, and every load drops them again.
 func (s *shareGroup) restartDeadlines(op *groupOp) {
 	maps.DeleteFunc(s.members, func(_ string, m *shareMember) bool { return m.ShareMember == nil })
 	for id := range s.members { // order does not matter: members are independent

@@ -18,7 +18,7 @@ import (
 )
 
 // ShareHeartbeat handles ShareGroupHeartbeat, with which a member joins, leaves or receives its
-// assignment (G-50). A joining member must name its topics. The reply is a
+// assignment (G-50). The caller has checked that a joining member names its topics. The reply is a
 // *kmsg.ShareGroupHeartbeatResponse.
 func (gs *Groups) ShareHeartbeat(now time.Time, to rsm.Ticket, c Client, req *kmsg.ShareGroupHeartbeatRequest) Output {
 	return gs.runOp(gs.getOrNew(req.GroupID), now, func(op *groupOp) {
@@ -114,7 +114,7 @@ func (op *shareOp) handleHeartbeat(c Client, req *kmsg.ShareGroupHeartbeatReques
 	if op.working.isTargetStale() && op.working.mayRunAssignor(op.now, cfg.AssignmentInterval) {
 		op.updateTarget()
 	}
-	before := op.working.members[id]
+	before := op.working.members[id] // stays as it is, because a write replaces the member
 	op.reconcile(id, subscriptionChanged)
 	op.deadlines.update(id, func(d *memberDeadlines) { d.session = op.now.Add(cfg.SessionTimeout) })
 

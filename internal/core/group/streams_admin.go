@@ -16,8 +16,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// subscribedTopics returns the topics that the topology reads, unless the group is empty. The list
-// is always complete, because no subscription has to be decoded.
+// subscribedTopics returns the topics that the topology reads, unless the group is empty.
+// isComplete is false only in a classic group, whose subscriptions may be undecodable.
 func (s *streamsGroup) subscribedTopics() (topics []string, isComplete bool) {
 	if s.topology == nil || len(s.members) == 0 {
 		return nil, true
@@ -137,7 +137,7 @@ func describeTopology(l *streamsLayout) *kmsg.StreamsGroupDescribeResponseGroupT
 		return infos
 	}
 	subtopologies := []kmsg.StreamsGroupDescribeResponseGroupTopologySubtopology{}
-	for _, s := range l.of.Subtopologies {
+	for _, s := range l.stored.Subtopologies {
 		subtopologies = append(subtopologies, kmsg.StreamsGroupDescribeResponseGroupTopologySubtopology{
 			SubtopologyID:           s.ID,
 			SourceTopics:            slices.Sorted(slices.Values(s.Sources)),
@@ -146,7 +146,7 @@ func describeTopology(l *streamsLayout) *kmsg.StreamsGroupDescribeResponseGroupT
 			RepartitionSourceTopics: describe(s.RepartitionSources),
 		})
 	}
-	return &kmsg.StreamsGroupDescribeResponseGroupTopology{Epoch: l.of.Epoch, Subtopologies: subtopologies}
+	return &kmsg.StreamsGroupDescribeResponseGroupTopology{Epoch: l.stored.Epoch, Subtopologies: subtopologies}
 }
 
 // describe converts the member for a response. report may be nil.

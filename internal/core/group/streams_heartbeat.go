@@ -58,11 +58,12 @@ func (gs *Groups) StreamsHeartbeat(now time.Time, to rsm.Ticket, hb *StreamsHear
 // checkType rejects a group of another type (G-12). A joining member may create the group, or take
 // over an empty classic group with its offsets (G-89).
 func (op *streamsOp) checkType(joins bool) *rejection {
-	isUnused := op.heartbeatGroup == nil && len(op.classicGroup.members) == 0
+	isClassic := op.heartbeatGroup == nil // which is set for a consumer, share or streams group
+	isUnused := isClassic && len(op.classicGroup.members) == 0
 	switch {
 	case op.streamsGroup() != nil || (joins && isUnused):
 		return nil
-	case op.isVisible():
+	case op.isVisible(): // the ID has a record, members or offsets of another type of group
 		return rejectf(errcode.GroupIDNotFound, "group %s is a %s group, not a streams group",
 			op.id, op.membership().groupType())
 	}

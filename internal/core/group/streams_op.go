@@ -28,14 +28,14 @@ type streamsRuntime struct {
 // partitions and tasks, the missing internal topics, or the problem that prevents it.
 type streamsLayout struct {
 	*topology.Layout
-	of         *streamsTopology
-	at         moldau.Offset // of the image
+	stored     *streamsTopology // the topology that is laid out
+	at         moldau.Offset    // of the image
 	topicsHash int64
 }
 
 // layoutOn lays the topology out on the topics of im.
 func (t *streamsTopology) layoutOn(im *metadata.Image) *streamsLayout {
-	l := &streamsLayout{of: t, at: im.Offset(), topicsHash: hashTopics(im, t.topics)}
+	l := &streamsLayout{stored: t, at: im.Offset(), topicsHash: hashTopics(im, t.topics)}
 	if t.invalid != nil {
 		// An invalid topology is reported like wrongly partitioned topics, so it gets no tasks.
 		l.Layout = &topology.Layout{Problem: topology.WrongPartitions, Detail: t.invalid.Error()}
@@ -82,7 +82,7 @@ func (op *streamsOp) write(kind schema.GroupKind, member string, v schema.GroupV
 // layout returns the layout of the group's topology on the current topics.
 func (op *streamsOp) layout() *streamsLayout {
 	l := op.streamsRuntime.layout
-	if l == nil || l.of != op.working.topology || l.at != op.cluster.Offset() {
+	if l == nil || l.stored != op.working.topology || l.at != op.cluster.Offset() {
 		op.streamsRuntime.layout = op.working.topology.layoutOn(op.cluster)
 	}
 	return op.streamsRuntime.layout
@@ -91,7 +91,7 @@ func (op *streamsOp) layout() *streamsLayout {
 // updateMetadata writes the record of the group epoch if change modifies it.
 func (op *streamsOp) updateMetadata(change func(*schema.StreamsGroup)) {
 	next := op.working.metadata
-	next.Epoch = op.working.epoch
+	next.Epoch = op.working.epoch // they can differ only before the first record
 	change(&next)
 	if !reflect.DeepEqual(next, op.working.metadata) {
 		op.write(schema.StreamsGroupKind, "" /* member */, &next)
@@ -107,7 +107,8 @@ func (op *streamsOp) maybeBumpEpoch(changed bool) {
 		validated = op.working.topology.Epoch
 	}
 	// The assignor's configs are stored with the epoch, so that a change of them is noticed, also
-	// after a load.
+	// after a load. The acceptable lag is not among them, so a change of it causes no new
+	// assignment by itself.
 	configs := []schema.KeyValue{
 		{Key: "num.standby.replicas", Value: strconv.Itoa(op.config.Tasks.Standbys)},
 		{Key: "num.warmup.replicas", Value: strconv.Itoa(op.config.Tasks.WarmupsMax)},
@@ -121,6 +122,7 @@ func (op *streamsOp) maybeBumpEpoch(changed bool) {
 		g.TopicsHash = layout.topicsHash
 		g.ValidatedTopologyEpoch = validated
 		g.AssignmentConfigs = configs
+		// An internal topic that is missing after the group was ready has been deleted.
 		g.WasReady = g.WasReady || layout.Problem == topology.NoProblem
 	})
 }

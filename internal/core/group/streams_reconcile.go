@@ -8,9 +8,10 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// A member reaches its target in two steps (G-86). It first gives up copies, and keeps its epoch
-// until it has confirmed that. It then takes the epoch of the target, and receives each new copy
-// when no other member stands in the way:
+// A member has a copy of a task if the task is active, a standby or a warm-up there. It reaches its
+// target in two steps (G-86). It first gives up copies, and keeps its epoch until it has confirmed
+// that. It then takes the epoch of the target, and receives each new copy when no other member
+// stands in the way:
 //   - A task is active on one member at most.
 //   - The members of one process share a state directory, so one of them at most has a copy of a task.
 //
@@ -39,7 +40,7 @@ func (op *streamsOp) reconcile(m *streamsMember, reported assignor.Tasks, joins 
 	} else {
 		next.revoking = nil
 		if epoch != m.epoch {
-			next.previousEpoch = max(m.epoch, JoinEpoch)
+			next.previousEpoch = max(m.epoch, JoinEpoch) // a static member returns from epoch -2
 			next.epoch = epoch
 		}
 		op.acquire(&next)

@@ -261,7 +261,7 @@ func (op classicOp) handleTimeouts() {
 	if !op.syncDeadline.IsZero() && !op.now.Before(op.syncDeadline) {
 		op.syncDeadline = time.Time{}
 		for _, m := range slices.Clone(op.members) {
-			if m.needsSync && m.pendingSync == rsm.NoTicket {
+			if m.needsSync {
 				op.recordDeparture(m, CauseRebalanceTimeout, nil /* reason */, op.now)
 				op.removeMember(m, errcode.UnknownMemberID)
 			}

@@ -77,8 +77,8 @@ func (o *offsets) hasPending(tp moldau.TopicPartition) bool {
 func (o *offsets) allPartitions() []moldau.TopicPartition {
 	list := o.committedPartitions()
 	for _, pending := range o.pending { // order does not matter: they are sorted below
-		for at := range pending { // order does not matter here either
-			list = append(list, at)
+		for tp := range pending { // order does not matter here either
+			list = append(list, tp)
 		}
 	}
 	slices.SortFunc(list, moldau.TopicPartition.Compare)

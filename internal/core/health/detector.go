@@ -92,7 +92,7 @@ func (d *Detector) Reported(id ident.BrokerID, epoch ident.BrokerEpoch, encoded 
 	if now >= r.slowUntil {
 		r.slowest = 0
 	}
-	if latency := report.Disk.Latency; latency > 0 {
+	if latency := report.Disk.Latency; latency > 0 { // 0 unless the disk is slow
 		r.slowest = max(r.slowest, latency)
 		// Until then, this disk does not count as a fast one with which others are compared.
 		r.slowUntil = now + min(slowMemoryFactor*r.slowest, slowMemoryMax)
@@ -122,7 +122,8 @@ func (d *Detector) record(id ident.BrokerID, epoch ident.BrokerEpoch, now time.D
 // after which it must be called again, unless Reported asks for that earlier.
 func (d *Detector) Review(brokers []Broker, now time.Duration) (wait time.Duration) {
 	unfenced := d.update(brokers, now)
-	// If most brokers fall silent together, the fault is likely the controller's.
+	// If most brokers fall silent together, the fault is likely the controller's. Their last
+	// messages came at different times, so those that are half-way to being silent count too.
 	late := count(unfenced, func(r *record) bool { return r.Contact.overdue() >= silenceMax/2 })
 	trustsSilence := 2*late <= len(unfenced)
 	// The witnesses are the brokers whose reports are current, and so count as evidence.

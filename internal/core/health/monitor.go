@@ -14,10 +14,11 @@ const (
 	SampleInterval = time.Second
 	// pauseMin is how late a call of Observe must be to show that the process has not been running.
 	pauseMin = time.Second
-	// A probe is a timed write and sync. A broker probes its disks at most once per probeInterval,
-	// and reports the result for probeLifetime. The latter is shorter than stuckAfter, the time for
-	// which a disk must be slow to be suspected, so that a disk is compared only with probes that
-	// began while it was slow.
+	// A probe is a timed write and sync. When one broker reports a slow disk, the controller asks
+	// for probes, and suspects that broker only if the others' disks are much faster. A broker
+	// probes its disks at most once per probeInterval, and reports the result for probeLifetime.
+	// The latter is shorter than stuckAfter, the time for which a disk must be slow to be
+	// suspected, so that a disk is compared only with probes that began while it was slow.
 	probeInterval = time.Second
 	probeLifetime = 2 * time.Second
 	// fetchGapMax is how long after the end of one fetch a follower counts as fetching.

@@ -136,7 +136,7 @@ func (ib *imageBuilder) registerBroker(r *schema.RegisterBroker) {
 		ShuttingDown:    r.ShuttingDown,
 		LogDirs:         nilIfEmpty(r.LogDirs),
 		CordonedLogDirs: nilIfEmpty(r.CordonedLogDirs),
-		Settings:        nilIfEmpty(r.Settings),
+		Settings:        nilIfEmpty(r.Settings), // the static configs that the controller needs
 	})
 	if before != nil && before.Incarnation == r.Incarnation {
 		return
@@ -262,7 +262,7 @@ func (ib *imageBuilder) addPartition(r *schema.Partition) {
 		Adding:       nilIfEmpty(r.Adding),
 		ELR:          nilIfEmpty(r.ELR),
 		LastKnownELR: nilIfEmpty(r.LastKnownELR),
-		Original:     nilIfEmpty(r.Original),
+		Original:     nilIfEmpty(r.Original), // the replicas before a running reassignment
 	})
 	t.Partitions = append(t.Partitions, p)
 	ib.im.partitions++

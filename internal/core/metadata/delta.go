@@ -108,6 +108,7 @@ func Diff(old, new *Image) *Delta {
 			d.resources = append(d.resources, r)
 		}
 	}
+	// A remote log is removed only with its topic, so the old Image has no other that matters.
 	for key, log := range new.remoteLogs.all() {
 		if old.RemoteLog(key.topic, key.partition).Version() != log.Version() {
 			d.remoteLogs = append(d.remoteLogs, key)

@@ -137,6 +137,8 @@ func (p *Partition) recordElection(old *Partition, r *schema.PartitionChange) {
 		return
 	}
 	wasEligible := slices.Contains(old.ReassignmentAndELR().ELR, r.Leader)
+	// A replica cannot join the ISR of a recovering leader, so a leader that is recovering was
+	// elected from outside. The controller sets r.Unclean only for such a leader.
 	hasJoinedISR := len(old.ISR) > 0 && !wasEligible && !p.Recovering
 	if hasJoinedISR {
 		return

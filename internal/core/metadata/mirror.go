@@ -26,7 +26,8 @@ func (m *TopicMirror) Copies() bool { return m != nil && m.State == schema.Mirro
 // ReadOnly reports whether clients and the broker itself must leave the topic's records unchanged.
 func (m *TopicMirror) ReadOnly() bool { return m != nil && m.State != schema.Promoted }
 
-// StopReason returns why a partition, or its whole topic, is not copied any more, or "".
+// StopReason returns why a partition, or its whole topic, is not copied any more, or "". m must not
+// be nil.
 func (m *TopicMirror) StopReason(partition int32) string {
 	if m.Stopped != "" {
 		return m.Stopped
@@ -43,7 +44,9 @@ func (im *Image) Mirror(name string) *schema.Mirror {
 // Mirrors iterates over all mirrors in name order.
 func (im *Image) Mirrors() iter.Seq[*schema.Mirror] { return values(im.mirrors.all()) }
 
-// IsMirrorTaskFenced reports whether the task of a mirror must not write in the given epoch any more.
+// IsMirrorTaskFenced reports whether the task of a mirror must not write in the given epoch any
+// more. The task runs on one broker, and copies the source's topics, configs and group offsets. It
+// raises the epoch when it starts, which fences its predecessor.
 func (im *Image) IsMirrorTaskFenced(mirror string, epoch int64) bool {
 	m := im.Mirror(mirror)
 	return m == nil || epoch < m.TaskEpoch

@@ -68,7 +68,7 @@ func SetGrace(g schema.Grace) schema.Record { return ownerRecord(graceName, g) }
 
 // PendingDisputes returns the owner IDs of the clusters that have displaced this one, and for which
 // the bucket has no dispute yet. The oldest is first. An owner ID identifies a cluster in the
-// bucket.
+// bucket. An unreadable entry counts as empty, because no dispute can be written without the ID.
 func (im *Image) PendingDisputes() (owners []ident.UUID) {
 	if value := ownerValue(im, disputesName); value == "" || json.Unmarshal([]byte(value), &owners) != nil {
 		return nil
@@ -121,7 +121,8 @@ func (im *Image) ReadOnlyTopics() iter.Seq[*Topic] {
 func (im *Image) Owns(topic ident.TopicID) bool {
 	t := im.TopicByID(topic)
 	if t == nil {
-		// A deleted topic has a tombstone for as long as it may have objects.
+		// A deleted topic has a tombstone for as long as it may have objects. Only an owned topic
+		// gets one, and a cluster that loses the topic removes it.
 		return im.RemoteTombstone(topic) != nil
 	}
 	mayHaveObjects := im.Tiered(t.Name) || im.HasRemoteLogs(topic)

@@ -144,7 +144,7 @@ func (im *Image) QuotaRecords() iter.Seq[*schema.ClientQuota] {
 func (ib *imageBuilder) setQuota(r *schema.ClientQuota) {
 	entity, err := NewQuotaEntity(r.Entity)
 	if err != nil {
-		return
+		return // the controller writes no such record, and Apply ignores what it cannot use
 	}
 	quotas := map[string]float64{}
 	maps.Copy(quotas, ib.im.Quotas(entity))

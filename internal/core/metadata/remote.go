@@ -83,7 +83,7 @@ func (im *Image) RemoteTombstones() iter.Seq[*schema.RemoteTombstone] {
 func (ib *imageBuilder) changeRemoteLog(r *schema.RemoteLog) {
 	key := partitionKey{r.Topic, r.Partition}
 	switch {
-	case r.Staged:
+	case r.Staged: // a restore stages the logs before it creates their topic
 		ib.im.stagedLogs = ib.im.stagedLogs.set(key, ib.im.StagedRemoteLog(r.Topic, r.Partition).apply(r))
 	case ib.im.hasPartition(key):
 		ib.setRemoteLog(key, ib.im.RemoteLog(r.Topic, r.Partition).apply(r))
@@ -91,6 +91,8 @@ func (ib *imageBuilder) changeRemoteLog(r *schema.RemoteLog) {
 }
 
 // attachRemoteLogs makes the staged logs of a topic its remote logs, and raises the leader epochs.
+// A new epoch makes the replicas compare their logs with the attached one. MinLeaderEpoch is above
+// every epoch in that log, so that new records continue it.
 func (ib *imageBuilder) attachRemoteLogs(r *schema.AttachRemoteLogs) {
 	for _, attached := range r.Partitions {
 		key := partitionKey{r.TopicID, attached.Partition}

@@ -33,7 +33,9 @@ func (im *Image) Records() iter.Seq[schema.Record] {
 			yieldAll(im.Mirrors(), yield) &&
 			yieldAll(values(im.mirrorSnapshots.all()), yield) &&
 			im.producerIDsRecord(yield) &&
-			im.historyRecord(yield) // identifies the changes behind the Image; must be last
+			// The history lists the ranges of the metadata log that have led to the Image. It must
+			// be last, because applying any other record would extend it.
+			im.historyRecord(yield)
 	}
 }
 

@@ -27,7 +27,7 @@ const gapMax = 1 << 43
 // StopError means that copying must end until an operator acts. Any other error is worth another attempt.
 type StopError struct {
 	Reason     string
-	WholeTopic bool
+	WholeTopic bool // the source has deleted or recreated the topic, or is another cluster
 }
 
 func (e *StopError) Error() string { return e.Reason }
@@ -136,6 +136,7 @@ func (c *Copier) MayEndInGap(log Log, r Response) bool {
 }
 
 // NextTimestamp returns the first timestamp after those of the last batch, or 0 if that is unknown.
+// The caller looks it up in the source, to check for later records before it sets EndsInGap.
 func NextTimestamp(log Log) moldau.Timestamp {
 	if log.Start() == log.End() {
 		return 0

@@ -48,9 +48,10 @@ func isCopied(name string) bool {
 	return isKnown && !slices.ContainsFunc(local, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 }
 
-// isWanted reports whether the config is set on the copy of the topic. A config that decides which
-// records are kept or accepted is set even if the source only inherits it, because this cluster's
-// default may differ.
+// isWanted reports whether the config is set on the copy of the topic. The cleanup policy and the
+// retention are always set, because this cluster's defaults may differ. The other configs that
+// decide which records are kept or accepted are set if the source has them from the topic or the
+// broker. If they are built in there, this cluster's default applies.
 func (c SourceConfig) isWanted() bool {
 	switch c.Name {
 	case "cleanup.policy", "retention.ms", "retention.bytes":

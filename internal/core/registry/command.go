@@ -146,7 +146,7 @@ func (d *decision) checkSize(c *Command) *Error {
 		return nil
 	}
 	// Applying the records to the immutable Image shows the size that the registry would have.
-	after, _ := d.im.Apply(d.im.Offset(), d.im.Epoch(), d.records)
+	after, _ /* delta */ := d.im.Apply(d.im.Offset(), d.im.Epoch(), d.records)
 	if size := after.Registry().Bytes(); size <= max(c.BytesMax, d.state.Bytes()) {
 		return nil
 	}

@@ -12,7 +12,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// Register adds a schema to a subject, unless the subject has it already.
+// Register adds a schema to a subject, unless the subject has it already. With an explicit Version
+// it is added even then, and is rejected unless that is the next version.
 type Register struct {
 	Content schema.SchemaContent `json:"content"`
 	GUID    ident.UUID           `json:"guid"`
@@ -59,6 +60,8 @@ func Basis(state *metadata.Registry, subject string, references []schema.SchemaR
 	return sum[:]
 }
 
+// register adds the records of a Register to d, the outcome of the command. d.state is the registry
+// of the image d.im, which also stores the next schema ID of each context.
 func (d *decision) register(r *Register, now time.Time) *Error {
 	if r.Content.Text == "" {
 		return Errorf(InvalidSchema, "the schema is empty")

@@ -20,9 +20,9 @@ const (
 	// PossiblyCommitted means that the leader lacks records, and was elected when no replica was known
 	// to be complete. A replica learns of a commit late, and forgets the latest ones when it is killed.
 	PossiblyCommitted Cause = "possibly-committed"
-	// Unconfirmed means that the leader lacks records, and was elected from outside the ISR with
-	// a log that the controller believed to be complete (ADR 0024). Unless a disk was bad, the records
-	// were never committed.
+	// Unconfirmed means that the leader lacks records, and was elected from outside the ISR with a
+	// log that the controller believed to be complete, normally after comparing it with that of a
+	// second replica (ADR 0024). Unless a disk was bad, the records were never committed.
 	Unconfirmed Cause = "unconfirmed"
 	// LostHistory means that the records depend on metadata that the cluster has lost.
 	LostHistory Cause = "lost-history"
@@ -110,7 +110,8 @@ func JudgeTail(t Tail, l Local) Discard {
 // Without an unclean election, it differs from committed records only if an operator has attached
 // another cluster's remote log to the topic. The whole log is then kept, because the epochs may not
 // show where the histories part: a cluster that was started from a copy of another's disks uses the
-// same leader epochs, until it finds the other's heartbeats in the bucket.
+// same leader epochs, until marker objects in remote storage show it that the other is running.
+// Only then does it skip to higher epochs.
 func JudgeRemoteRestart(log Log, l Local) Discard {
 	if l.Unverified { // the log was written under lost metadata
 		return JudgeTail(TailOf(log, 0 /* from */), l)
@@ -149,9 +150,9 @@ func JudgeUnassigned(im *metadata.Image, used schema.Position, sawDeletion bool)
 	return UnknownLog
 }
 
-// JudgeReplaced decides whether to set aside the end of a damaged log once its replacement is in sync.
+// JudgeDamagedLog decides whether to set aside the end of a damaged log once its replacement is in sync.
 // The last readable record of the damaged log has lastEpoch and lies below end.
-func JudgeReplaced(replacement Log, lastEpoch ident.LeaderEpoch, end moldau.Offset, l Local) Discard {
+func JudgeDamagedLog(replacement Log, lastEpoch ident.LeaderEpoch, end moldau.Offset, l Local) Discard {
 	_, shared := replacement.EpochEnd(lastEpoch)
 	if shared < 0 { // the replacement cannot tell where that epoch ends
 		shared = replacement.End()

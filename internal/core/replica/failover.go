@@ -29,7 +29,8 @@ func LimitsStable(log Log, s schema.PartitionSnapshot) bool {
 }
 
 // isVoidedBy reports whether a failover to s has given up the records of t, which are the end of a
-// log.
+// log from offset t.From on. A tail that begins below s.End also has records that the failover
+// keeps.
 func (t Tail) isVoidedBy(s schema.PartitionSnapshot) bool {
 	return s.FailoverEpoch > 0 && t.From >= s.End && t.LastEpoch < s.FailoverEpoch
 }

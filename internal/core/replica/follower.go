@@ -197,7 +197,8 @@ var (
 )
 
 // HandleResponse returns the action for the response r to a fetch at fetchOffset in the follower's
-// epoch. The caller may skip the action, for example on a full disk, and fetch again.
+// epoch. The caller may skip the action, for example on a full disk, and fetch again. What it notes
+// about a Restart applies only once the log is empty at that offset.
 func (f *Follower) HandleResponse(log Log, fetchOffset moldau.Offset, r FetchResponse) Action {
 	switch {
 	case fetchOffset != f.fetchOffset(log):
@@ -302,6 +303,7 @@ func (f *Follower) append(log Log, r FetchResponse) Action {
 		case restarted && run.Base < r.LogStart: // the leader's log start offset lies inside a batch
 			return f.restartAtBatch(run.Base, r.LogStart)
 		case acceptsGaps, isComplete:
+			// A follower that accepts gaps gets here only if the batches begin below its log end.
 			// Compaction never passes the end of a complete replica. The CRC does not cover the
 			// base offset, so this is corruption, for which a good log must not be discarded.
 			return f.Fail(fmt.Errorf("%w: offsets %d to %d do not continue the log at offset %d",

@@ -179,6 +179,8 @@ func (l *Leader) maybeStartJoining(f *progress, brokers Brokers, now time.Time) 
 	nearlyCaughtUp := hasCommitted || now.Sub(f.caughtUpAt) <= joinLagMax
 	if nearlyCaughtUp && l.isEligible(f, brokers) {
 		f.membership = joining
+		// Under constant appends it may never have had all records. Its lag counts from now, or it
+		// would be dropped at once.
 		if hasCommitted {
 			f.caughtUpAt = now
 		}

@@ -53,7 +53,7 @@ func RejectFetch(
 ) (code errcode.Code, logStart moldau.Offset) {
 	switch {
 	case remote.Len() == 0 || localStart <= remote.Start() || localStart > remote.End():
-		return errcode.OffsetOutOfRange, localStart // no remote segment precedes the local log
+		return errcode.OffsetOutOfRange, localStart // no remote segment leads up to the local log
 	case offset < localStart:
 		return errcode.OffsetMovedToTieredStorage, localStart
 	}

@@ -48,8 +48,9 @@ type Cluster interface {
 //
 // The steps run in the order of their declaration, each once the metadata shows the previous one.
 // So a replica is never electable, and never counted by a leader, while it loses its records. A
-// damaged replica is given up only if another one has all committed records. The only replica
-// of a partition is replaced only if it is OnlyRemote.
+// damaged replica is given up only if another one has all committed records. So is a leader whose
+// files are missing, because no replica could take over. A follower without files has nothing left
+// to keep. The only replica of a partition is replaced only if it is OnlyRemote.
 func PlanRepair(im Cluster, p *metadata.Partition, self ident.BrokerID, c Condition) RepairStep {
 	online := im.ReplicaOnline(p, self)
 	missing := c == Missing || c == OnlyRemote

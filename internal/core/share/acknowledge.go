@@ -111,7 +111,9 @@ func (p *Partition) Acknowledge(now time.Time, member Member, a Acknowledgements
 	}
 	p.commit(e)
 	p.updateDerivedState()
-	return p.version, errcode.None // also a repeated acknowledgement waits for the write of the first
+	// A repeated acknowledgement below the start offset changes nothing. With the latest version, it
+	// still waits for the write of the first.
+	return p.version, errcode.None
 }
 
 func (p *Partition) checkAcknowledgements(member Member, a Acknowledgements) errcode.Code {
@@ -135,7 +137,7 @@ func (p *Partition) checkAcknowledgements(member Member, a Acknowledgements) err
 				// Check lets a batch begin at the last offset of the previous one.
 				isRepeated := s.first == previous
 				isValid := isAllowed && !isRepeated && s.isHeldBy(member)
-				isIgnored := s.isSkipped() && !a.NeedsLocks // skipped: below the start offset, or never delivered
+				isIgnored := s.isSkipped() && !a.NeedsLocks // finished below the start offset, or no record
 				if !isValid && !isIgnored {
 					return errcode.InvalidRecordState
 				}
@@ -149,7 +151,7 @@ func (p *Partition) checkAcknowledgements(member Member, a Acknowledgements) err
 // acknowledge applies one acknowledgement to a locked span. giveUp makes the records dead letters,
 // or archives them if the group has no dead-letter topic.
 func (p *Partition) acknowledge(s *span, ackType int8, isClosing bool) {
-	p.requireWrite()
+	p.markUnwritten()
 	p.stats.Acknowledged[ackType] += s.size()
 	switch {
 	case ackType == Accept:
@@ -170,8 +172,9 @@ func (p *Partition) acknowledge(s *span, ackType int8, isClosing bool) {
 }
 
 // CloseMember releases the records of a member that has closed its session (G-53). Each can be
-// delivered at least once more, even at the delivery limit. They are available at once, unless
-// sessions have closed repeatedly during their last delivery.
+// delivered at least once more, even at the delivery limit. They are available at once. Only a
+// record whose last allowed delivery has been granted again several times in this way waits for a
+// backoff.
 func (p *Partition) CloseMember(now time.Time, member Member) {
 	p.releaseAll(now, member, p.handBack)
 }

@@ -46,12 +46,14 @@ func (p *Partition) Acquire(now time.Time, member Member, mode Mode, sc *Scan) A
 	if p.config.ForcesRecordLimit {
 		mode = RecordLimit
 	}
-	p.examine(sc) // skips offsets without a record, and notes keys and delays
+	// This skips the offsets without a record. It also notes the keys and timestamps, because a
+	// Moldau group can deliver the records of a key in order, and delay their first delivery.
+	p.examine(sc)
 	a := p.choose(mode, sc)
 	if a.Records == 0 {
 		return a
 	}
-	p.requireWrite()
+	p.markUnwritten()
 	a.Version = p.version
 	e := p.edit() // changes the spans, which are ranges of offsets with equal state, until commit
 	for _, r := range a.Ranges {
@@ -79,6 +81,8 @@ func (p *Partition) choose(mode Mode, sc *Scan) Acquisition {
 	var lastBatchEnd moldau.Offset
 	room := sc.wanted
 	for s, batchEnd := range p.deliverable(sc) {
+		// This is the delivery count, plus the deliveries that were granted again if the records
+		// keep coming back from members that close their sessions.
 		failures := s.failures()
 		if a.Records == 0 {
 			firstFailures = failures

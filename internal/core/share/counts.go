@@ -15,7 +15,7 @@ type Counts struct {
 
 	Ready              int64
 	InFlight           int64 // locked
-	Delayed            int64 // waiting for a backoff, the fixed delay, their key or an open transaction
+	Delayed            int64 // by a backoff, the fixed delay, an earlier record of their key or an open transaction
 	AwaitingDeadLetter int64
 
 	Redriven int64 // those of the above that lie below Start: dead records that were put back
@@ -38,9 +38,10 @@ type Stats struct {
 // Stats returns the totals since Load.
 func (p *Partition) Stats() Stats { return p.stats }
 
-// Counts describes the partition as of the latest ObserveLog. end is the offset up to which the
-// group can read. Records that no fetch has read yet count as delayed from delayedFrom on: that is
-// the first offset whose timestamp lies within the group's delay before now, or else end.
+// Counts describes the partition as of the latest ObserveLog, after ending the locks and waits that
+// are due by now. end is the offset up to which the group can read. Records that no fetch has read
+// yet count as delayed from delayedFrom on: that is the first offset whose timestamp lies within
+// the group's delay before now, or else end.
 //
 // The records from end on count too, because the group has not finished them. They follow an open
 // transaction, or the high watermark of a new leader has yet to reach them.

@@ -29,7 +29,7 @@ type DeadLetter struct {
 // giveUp ends the deliveries of records that were not accepted. If the group has a dead-letter
 // topic, they stay unfinished until their dead letters are written (INV-Q1).
 func (p *Partition) giveUp(s *span, cause Cause) {
-	p.requireWrite()
+	p.markUnwritten()
 	if !p.config.HasDeadLetterTopic {
 		p.stats.Discarded += s.size()
 		s.finish(schema.Archived)
@@ -38,8 +38,8 @@ func (p *Partition) giveUp(s *span, cause Cause) {
 	s.unlock()
 	s.state = schema.Archiving
 	s.cause = cause
-	s.handBacks = 0 // the records no longer count as stuck with consumers that shut down
-	s.version = p.version
+	s.handBacks = 0       // counts returns from closed sessions, for which records are reported as stuck
+	s.version = p.version // of the write that will store this change; at least 1
 }
 
 // awaitsDeadLetter reports whether the dead letters may be produced. That requires the state
@@ -82,7 +82,7 @@ func (p *Partition) DeadLettersWritten(now time.Time, letters []DeadLetter) {
 	for _, l := range letters {
 		e.update(l.First, l.Last+1, func(s *span) {
 			if s.awaitsDeadLetter() {
-				p.requireWrite()
+				p.markUnwritten()
 				p.stats.DeadLettered += s.size()
 				s.finish(schema.Archived)
 			}

@@ -66,7 +66,7 @@ func (p *Partition) correctByArrivalTimes(offset moldau.Offset) moldau.Offset {
 func (p *Partition) noteArrivals() {
 	if p.config.Delay == 0 {
 		if len(p.arrivals) > 0 {
-			p.requireWrite()
+			p.markUnwritten()
 		}
 		p.arrivals = nil
 		return
@@ -86,13 +86,13 @@ func (p *Partition) noteArrivals() {
 		// The offsets of a backlog are older than the list, so newer ones must not join them.
 		isBacklog := last.After == 0
 		if p.clusterTime <= last.Before && !isBacklog { // the period of the last arrival is not over
-			p.requireWrite() // the next leader would otherwise start their delay again
+			p.markUnwritten() // the next leader would otherwise start their delay again
 			last.End = p.logEnd
 			return
 		}
 		next.After = p.logObservedAt
 	}
-	p.requireWrite()
+	p.markUnwritten()
 	p.arrivals = append(p.arrivals, next)
 	// The oldest of those that remain is a whole delay ago, and stands for all earlier ones.
 	excess := max(len(p.arrivals)-(arrivalsPerDelay+2), 0)

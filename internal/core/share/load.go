@@ -50,6 +50,7 @@ func Load(now time.Time, c config.ShareDelivery, stored schema.ShareState, log L
 		expiredBeforeLoad: stored.ExpiredCount,
 	}
 	p.Tick(now) // sets p.clusterTime
+	// A span is a range of offsets with equal state. Those below the start offset are finished.
 	p.update(0, p.start, (*span).skip)
 	p.restore(stored.Redriven, 0, p.start) // archived records that an operator has put back
 	p.restore(stored.Batches, p.start, validEnd)
@@ -80,7 +81,7 @@ func (p *Partition) restoredStatus(b schema.StateBatch) status {
 	s := status{
 		deliveryCount: min(max(b.DeliveryCount, 0), math.MaxInt16-1), // the next delivery must not overflow it
 		// Records that keep failing are delivered in ever smaller parts of their first delivery.
-		// Its size is not stored, so that of the state batch stands in for it, up to the most
+		// Its size is not stored, so that of the state batch stands in for it, up to about the most
 		// records that a partition tracks.
 		firstDeliverySize: int32(min(b.Last-b.First, windowMax) + 1),
 	}
@@ -114,6 +115,8 @@ func (l Log) epochs() []schema.LogEpoch {
 	for len(epochs) < logEpochsMax {
 		last := epochs[len(epochs)-1]
 		epoch, end := l.EpochEnd(last.Epoch - 1)
+		// Below its oldest epoch, a log gives the same end offset for every epoch, so a repeated
+		// end means that there are no older ones.
 		if epoch == ident.NoEpoch || end == last.End {
 			break
 		}

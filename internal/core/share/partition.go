@@ -50,8 +50,8 @@ type Member uint64
 // Version numbers the changes of a Partition.
 type Version uint64
 
-// requireWrite gives the state a new version, which NextWrite returns until it is stored.
-func (p *Partition) requireWrite() { p.version++ }
+// markUnwritten gives the state a new version, which NextWrite returns until it is stored.
+func (p *Partition) markUnwritten() { p.version++ }
 
 // Configure applies changed settings. Existing locks keep their deadlines. Records that await a
 // dead letter are archived if the group no longer has a dead-letter topic.
@@ -153,7 +153,7 @@ func (p *Partition) fail(s *span) {
 		p.giveUp(s, LimitReached) // makes them dead letters, or archives them
 		return
 	}
-	p.requireWrite()
+	p.markUnwritten()
 	s.unlock()
 	s.handBacks = 0 // it counts only deliveries in a row that end with a closed session
 	s.due = p.dueIn(p.backoff(s.deliveryCount))
@@ -200,7 +200,7 @@ func (p *Partition) dropDeleted() {
 		switch s.state {
 		case schema.Available:
 			p.stats.Expired += s.size()
-			p.requireWrite()
+			p.markUnwritten()
 			s.skip()
 		case schema.Acquired, schema.Archiving:
 			s.isExamined = true // no read can find its key any more

@@ -51,7 +51,7 @@ func (p *Partition) Redrive(now time.Time, offsets []moldau.Offset) Redriven {
 	p.updateDerivedState()
 	// Even if every offset was deliverable already, the reply waits for a write to the share
 	// coordinator. A deposed leader, whose state may be outdated, cannot complete one.
-	p.requireWrite()
+	p.markUnwritten()
 	r.Version = p.version
 	return r
 }

@@ -32,7 +32,7 @@ func (s *status) failures() int {
 // handBack ends a delivery whose member has closed its session. The delivery counts as in Kafka,
 // unless it was the last one that the limit allows. That one is granted again.
 func (p *Partition) handBack(s *span) {
-	p.requireWrite()
+	p.markUnwritten()
 	p.stats.HandedBack += s.size()
 	s.unlock()
 	if s.deliveryCount < p.config.DeliveryLimit {

@@ -13,11 +13,12 @@ import (
 // They are kept as spans, which are ranges of offsets with equal state. A record enters the window
 // when it is examined: a read of the log shows that it exists, and finds its key and its timestamp.
 // Redriven records, which an operator has made deliverable again, can lie below the start offset.
-// They are tracked too, but outside the window.
+// They are tracked too, but outside the window. A skipped span holds offsets that were finished
+// without a delivery, such as those of markers and of aborted or compacted records.
 
 // windowMax is the hard limit of the window. The group's lock limit is soft, because a batch that
-// begins in the window is examined as a whole (G-51). Each record can be followed by a skipped span,
-// so a state has about twice as many spans at most, which the share coordinator accepts.
+// begins in the window is examined as a whole (G-51). Each record can be followed by a skipped
+// span, so a state has about twice as many spans at most, which the share coordinator accepts.
 const windowMax = 11_000
 
 // windowUsage returns how much of the window a span takes up.
@@ -93,10 +94,10 @@ func (p *Partition) NextRead(now time.Time, maxRecords int32, sc *Scan) bool {
 		if sc.wanted == 0 {
 			sc.Offset = first
 			sc.IsRedriven = first < p.start
-			sc.next = first
+			sc.next = first // advances as the batches are read, unlike Offset
 		}
 		sc.wanted += n
-		sc.until = saturate.Add(first, moldau.Offset(n))
+		sc.until = saturate.Add(first, moldau.Offset(n)) // the end of the wanted offsets
 	}
 	return sc.wanted > 0
 }
@@ -119,6 +120,7 @@ func (p *Partition) examine(sc *Scan) {
 	var used int64             // the part of the window that the spans before the extent take up
 	var counted int            // the number of those spans
 	var batchEnd moldau.Offset // of the latest batch that began in the window
+	// The edit walks the spans in ascending order. passTo moves those below an offset to e.done.
 	e := p.edit()
 	for _, x := range sc.extents { // ranges of offsets that all have a record to deliver, or have none
 		e.passTo(x.first)
@@ -146,7 +148,7 @@ func (p *Partition) examineGap(s *span, isInWindow bool) {
 	switch {
 	case s.isFinished(), !s.isExamined && !isInWindow:
 	case s.state == schema.Available:
-		p.requireWrite() // the offsets become finished, which is stored, unlike isExamined
+		p.markUnwritten() // the offsets become finished, which is stored, unlike isExamined
 		s.skip()
 	default:
 		s.isExamined = true

@@ -107,5 +107,6 @@ func (p *Partition) Written(now time.Time, v Version) {
 // IsWritten reports whether a response that depends on the version may be sent.
 func (p *Partition) IsWritten(v Version) bool { return v <= p.written }
 
-// Version returns the version of the latest change. After Load, its write stores the start offset.
+// Version returns the version of the latest change. Load counts as a change, so the start offset is
+// stored once IsWritten is true for this version.
 func (p *Partition) Version() Version { return p.version }

@@ -106,6 +106,8 @@ func applyUpdate(state, change *schema.ShareValue) *schema.ShareValue {
 	if change.State.Start != schema.NoStartOffset {
 		next.State.Start = change.State.Start
 	}
+	// This number of finished offsets (KIP-1226) has no value for "unchanged", so the update that a
+	// read writes repeats it.
 	next.State.CompleteCount = change.State.CompleteCount
 	if len(change.State.Batches) > 0 || next.State.Start != state.State.Start {
 		next.State.Batches = combine(slices.Concat(state.State.Batches, change.State.Batches), next.State.Start)

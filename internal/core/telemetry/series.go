@@ -61,7 +61,7 @@ func weigh(series ...Series) (weight int) {
 type Push struct {
 	series     []Series
 	attributes map[string]string // by the names in attributeNames
-	dropped    int               // points that were unsupported, invalid or beyond a limit
+	dropped    int               // points that were unsupported, invalid or beyond a limit; not NaN or Inf
 }
 
 // attributeNames are the attributes with which a client describes itself (KIP-714).

@@ -11,7 +11,7 @@ import (
 //
 // remote and leaderEpoch must come from one committed image, which may be old. No clock is needed:
 // the controller accepts a segment only in the leader epoch of its upload and only at or above the
-// end of the remote log, and that end never falls within an epoch.
+// end of the remote log, and that end never decreases during an epoch.
 func IsGarbage(remote *metadata.RemoteLog, leaderEpoch ident.LeaderEpoch, s metadata.RemoteSegment) bool {
 	if remote.HasObject(s) {
 		return false

@@ -20,8 +20,8 @@ import (
 
 // DefersDeletions reports whether the broker must keep all segment objects and deleted topics,
 // because another cluster may need them. False alone allows no deletion: the broker must also hold
-// the topic's claim, which Permits checks. graceMs is the configured length of the grace period,
-// which does not count during a dispute.
+// the topic's claim, which Permits checks. graceMs is the configured length of the grace period. A
+// length of 0 turns the period off, but does not end a dispute.
 //
 // A broker is confirmed once a listing has shown that it does not belong to a copy. Permits
 // requires that too. But under a controller of a release without heartbeats no broker can be
@@ -76,10 +76,11 @@ func winningClaims(listing *schema.Owners, lost []schema.Claim) (winners []schem
 	return winners
 }
 
-// HasObsoleteDispute reports whether the cluster can delete the dispute for its owner ID. Outside a
-// grace period, it comes from a copy that has found its original running. im must include a
-// heartbeat that was proposed after the listing, so that it has any grace period that had begun by
-// then.
+// HasObsoleteDispute reports whether the cluster can delete the dispute for its owner ID. A dispute
+// names the owner that must not delete. A copy that finds its original running cannot tell which of
+// the two it is, so it gives up its topics and writes one too. A cluster outside a grace period has
+// displaced nobody, so its dispute is of that kind. im must include a heartbeat that was proposed
+// after the listing, so that it has any grace period that had begun by then.
 func HasObsoleteDispute(im *metadata.Image, listing *schema.Owners) bool {
 	return !im.Grace().Active && slices.Contains(listing.Disputes, im.Heartbeat().Owner)
 }

@@ -140,12 +140,13 @@ func (k *Keeper) observeFirstListing(last schema.Heartbeat, now time.Time) {
 }
 
 // rival returns a heartbeat of the own owner ID that another cluster has written, or zero. A
-// heartbeat with a lower sequence than own is normally an old one of this cluster. appeared tells
-// the controller that this one is not: it has appeared since the first listing, or in a bucket that
-// lacks this cluster's latest ones. This cluster has then got ahead by running with another bucket.
+// heartbeat with a lower sequence than own is normally an old one of this cluster. The controller
+// therefore ignores it, unless appeared is set: the heartbeat is new since the first listing, or
+// the bucket lacks this cluster's latest ones. That happens to a copy that has run with another
+// bucket, where its sequence has overtaken that of the original.
 func (k *Keeper) rival(own schema.Heartbeat, listing *schema.Owners) (rival schema.Heartbeat, appeared bool) {
-	// The broker is in the wait of rule 3, and the bucket has the cluster's heartbeats but not its
-	// last.
+	// The cluster has committed no heartbeat since the broker started, as in the wait of rule 3,
+	// and the bucket has the cluster's heartbeats but not its last.
 	isWatching := own == k.inherited && k.firstListed > 0 && !slices.Contains(listing.Heartbeats, own)
 	// A cluster commits a heartbeat only after it has listed the previous one. A bucket that lacks
 	// the previous one too is therefore not the one that this cluster has used.
@@ -187,7 +188,7 @@ func (k *Keeper) Next(
 	grace := schema.GraceStep{
 		FollowsGap: isFirstSinceStart && k.inheritsObjects,
 		Disputed:   slices.Contains(listing.Disputes, next.Owner),
-		ElapsedMs:  k.interval.Milliseconds(),
+		ElapsedMs:  k.interval.Milliseconds(), // not measured, so a pause does not use up the period
 		LengthMs:   graceMs,
 	}
 	return &schema.OwnerChange{Owner: own.Owner, Next: next, Grace: grace}

@@ -27,12 +27,13 @@ func intervalAfter(h schema.Heartbeat) time.Duration {
 	return time.Duration(min(h.IntervalMs, announcedIntervalMax.Milliseconds())) * time.Millisecond
 }
 
-// startDelay returns how long a broker that has started with the heartbeat h waits for one from a
-// copy of its cluster. That is two intervals, with a margin for slow writes.
+// startDelay returns how long a broker that has started with the heartbeat h waits before it writes
+// to the bucket. It may have been started from a copy of another cluster's disks, whose next
+// heartbeat would reveal that. That is two intervals, with a margin for slow writes.
 func startDelay(h schema.Heartbeat) time.Duration { return 2*intervalAfter(h) + 2*time.Second }
 
 // Silence returns how long an observer must see no heartbeat after h before it regards the owner as
-// stopped. That is longer than the pause of an owner that has just restarted.
+// stopped. That is longer than the startDelay of an owner that has just restarted.
 func Silence(h schema.Heartbeat) time.Duration {
 	return startDelay(h) + intervalAfter(h) + 3*time.Second
 }

@@ -18,7 +18,8 @@ import (
 
 // The limits keep the records of one heartbeat within a batch, and the assignor within milliseconds.
 const (
-	// BytesMax limits the encoded size of a topology, and separately that of its description.
+	// BytesMax limits the encoded size of a topology, and separately that of the description of its
+	// processors, which a member may store for tools (KIP-1331).
 	BytesMax = 400 << 10
 	// TasksMax limits the tasks of a group.
 	TasksMax = 20_000

@@ -49,9 +49,11 @@ func (tx *txn) describe() kmsg.DescribeTransactionsResponseTransactionState {
 
 // Filter selects the transactional IDs that List returns. An empty slice matches all IDs.
 type Filter struct {
-	States      []string
-	Producers   []int64
-	MinDuration time.Duration // match transactions running longer than this; negative matches all
+	States    []string
+	Producers []int64
+	// MinDuration matches the IDs whose latest transaction, even a completed one, began longer ago,
+	// and those that have none, as in Kafka. A negative value matches all.
+	MinDuration time.Duration
 }
 
 // List handles ListTransactions, from the committed state. The reply is a

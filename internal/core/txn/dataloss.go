@@ -127,7 +127,7 @@ func (l *DataLoss) affectsCommit(tx *txn, now time.Time) bool {
 	return slices.ContainsFunc(tx.commit.partitions, func(tp moldau.TopicPartition) bool {
 		producers := l.Partitions[tp]
 		if producers == nil {
-			return false
+			return false // it is intact, or it is unreadable and so shows no loss
 		}
 		p, ok := producers[tx.commit.marker.ID]
 		switch {

@@ -83,7 +83,8 @@ func (t *txnOp) endV2(ticket rsm.Ticket, req *End) {
 		t.deferRequest(ticket, t.cfg.MaxMarkerWait, errorReply(errcode.ConcurrentTransactions), func(t *txnOp) {
 			t.endV2(ticket, req)
 		})
-	// The request has the producer ID and epoch from before the last bump.
+	// The request has the producer ID and epoch from before the last bump. In state Empty that bump
+	// was an InitProducerId, so there is no EndTxn to repeat.
 	case t.state != Empty && t.isRetryOfEpochBump(req.Producer):
 		t.handleRepeatedEnd(ticket, req)
 	case t.isRetryOfEpochBump(req.Producer) && req.Producer.ID != t.producer.ID && !req.Commit:
@@ -119,6 +120,7 @@ func (t *txnOp) handleRepeatedEnd(ticket rsm.Ticket, req *End) {
 	}
 	// A repeated commit changes nothing, so that it can be repeated again after any restart. An
 	// abort by a timeout or by recovery could not allocate a new producer ID, so that happens here.
+	// One is needed if the epochs are exhausted, or if recovery has fenced the producer.
 	if !req.Commit && (p.Epoch > maxClientEpoch || t.needsNewProducerID()) {
 		if req.NewProducerID == ident.NoProducer {
 			t.reply(ticket, needsProducerIDReply())

@@ -73,6 +73,7 @@ func (t *txnOp) init(ticket rsm.Ticket, req *Init) {
 // its writes, has no successor.
 func (t *txnOp) mayInit(expected rsm.Producer) bool {
 	isNewClient := !t.stored || expected == rsm.NoProducer()
+	// The next producer is the ID and epoch that EndTxn has returned while its markers are pending.
 	isOwner := t.isCurrentProducer(expected) || t.isRetryOfEpochBump(expected) || t.isNextProducer(expected)
 	return isNewClient || isOwner || t.isFencedByRecovery(expected)
 }
@@ -81,7 +82,9 @@ func (t *txnOp) mayInit(expected rsm.Producer) bool {
 // used. A client that missed the previous response gets the same producer ID and epoch again.
 func (t *txnOp) assignProducer(ticket rsm.Ticket, req *Init) {
 	p := rsm.Producer{ID: t.producer.ID, Epoch: t.producer.Epoch + 1}
-	// needsNewProducerID is true after recovery has fenced the producer.
+	// needsNewProducerID is true after recovery has fenced the producer. A client may use
+	// maxClientEpoch, but the epochs are then exhausted, because it cannot get the next. Only the
+	// abort that fences it goes beyond.
 	isUsable := t.producer.Epoch <= maxClientEpoch && !t.needsNewProducerID()
 	switch {
 	case t.isRetryOfEpochBump(req.Expected) && isUsable:
@@ -100,7 +103,8 @@ func (t *txnOp) assignProducer(ticket rsm.Ticket, req *Init) {
 		tx.state = Empty
 		tx.partitions = nil
 		tx.started = time.Time{}
-		tx.previous, tx.next = t.producer.ID, ident.NoProducer
+		tx.previous = t.producer.ID // also if the ID stays, because NoProducer means fenced by recovery
+		tx.next = ident.NoProducer
 	})
 	t.reply(ticket, ProducerReply{Producer: p})
 }

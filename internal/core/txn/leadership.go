@@ -17,8 +17,8 @@ func leadershipProof() Record { return Record{} }
 //  1. Transaction A is committed. The coordinator is then replaced, but does not know it yet.
 //  2. The producer starts transaction B at the new coordinator.
 //  3. A broker with old metadata sends the producer to the old coordinator, where it commits B.
-//  4. Under version 1, the request looks like a retry for A and succeeds, but B times out and is
-//     aborted. Under version 2, the producer gets the fatal INVALID_TXN_STATE.
+//  4. Under transaction.version 1, the request looks like a retry for A and succeeds, but B times
+//     out and is aborted. Under version 2, the producer gets the fatal INVALID_TXN_STATE.
 //
 // Only retries and rejected requests pay for the additional write (ADR 0042).
 func (t *txnOp) proveLeadership() {
@@ -32,6 +32,8 @@ func (t *txnOp) proveLeadership() {
 func isFinal(response any) bool {
 	switch r := response.(type) {
 	case ProducerReply:
+		// NeedsProducerID never reaches the client: the broker allocates an ID and repeats the
+		// command.
 		return !r.NeedsProducerID && r.Code != errcode.ConcurrentTransactions
 	case []errcode.Code:
 		return !slices.Contains(r, errcode.ConcurrentTransactions)

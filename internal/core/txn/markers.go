@@ -133,7 +133,7 @@ func (ts *Transactions) OnMarkersWritten(
 			return ok
 		})
 		if len(t.unmarked) == 0 {
-			t.complete()
+			t.complete() // the replay of its record clears inFlight and attempts
 			return
 		}
 		t.inFlight = nil

@@ -158,8 +158,8 @@ func (t *txnOp) reply(ticket rsm.Ticket, response any) {
 func (t *txnOp) emitRecord(change func(*txn)) {
 	after := *t.txn
 	// previous is the producer ID from before this record, even if the ID stays the same. Only
-	// Recover clears it, to mark a producer that may have lost writes. The mark stays until a
-	// client gets a new producer ID.
+	// Recover clears it, to mark a producer that may have lost writes. needsNewProducerID tests for
+	// that mark, which stays until a client gets a new producer ID.
 	if !t.needsNewProducerID() {
 		after.previous = t.producer.ID
 	}

@@ -114,9 +114,12 @@ type txn struct {
 
 	// commit holds the marker epoch and the partitions of the last transaction if that was
 	// committed. It is known from the PrepareCommit record, until compaction removes that record.
+	// Recover compares it with the partitions, to find a commit whose records or markers were lost.
 	commit commit
 
-	// inherited means that the transaction was loaded in its Prepare state, so markers may have been sent.
+	// inherited means that the transaction was loaded in its Prepare state, so markers may have
+	// been sent. PartlyMarked reports it, because some of its partitions may have their marker and
+	// others not.
 	inherited bool
 
 	// These fields are used only in the Prepare states.
@@ -157,7 +160,9 @@ func (tx *txn) isEpochExhausted() bool { return tx.producer.Epoch >= maxClientEp
 
 // needsNewProducerID reports whether [Transactions.Recover] has fenced the transactional ID, which
 // it records by clearing the previous producer ID. No client may continue with the current producer
-// ID, because it may have a transaction whose state records were lost.
+// ID, because it may have a transaction whose state records were lost. Every other record of Moldau
+// has a previous ID. A record of Apache Kafka without one reads as fenced too, which is the safe
+// direction.
 func (tx *txn) needsNewProducerID() bool { return tx.stored && tx.previous == ident.NoProducer }
 
 // isFencedByRecovery reports whether p may be the producer that [Transactions.Recover] fenced. Its

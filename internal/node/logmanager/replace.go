@@ -227,7 +227,7 @@ func (lm *Manager) ReleaseDamagedCopies(p *partition.Partition) {
 			// the copy's leader epochs do not prove that its records were rightly removed.
 			// JudgeReplaced then keeps all that p lacks.
 			local.Unverified = c.dir.history.lost
-			lm.disposeDamaged(c, lm.noteFor(p.Name, p.ID, replica.JudgeReplaced(log, epoch, end, local)))
+			lm.disposeDamaged(c, lm.noteFor(p.Name, p.ID, replica.JudgeDamagedLog(log, epoch, end, local)))
 		})
 	}
 }
