@@ -218,8 +218,8 @@ var brokerMutants = []mutant{
 	{
 		name:    "swap-unsynced",
 		bug:     "the renames that swap in a compacted segment are not synced",
-		oldText: "return transientIfOutOfDescriptors(c.log.fsys.SyncDir(c.log.dir))",
-		newText: "return nil",
+		oldText: "c.log.fsys.SyncDir(c.log.dir); err != nil {",
+		newText: "error(nil); err != nil {",
 		tests:   []string{"TestCrashInCompaction"},
 	},
 	{

@@ -10,8 +10,8 @@ var shareDeliveryMutants = []mutant{
 	{
 		name:    "share-accepts-early",
 		bug:     "an acceptance is confirmed before it is stored",
-		oldText: "return p.version, errcode.None // also",
-		newText: "return p.written, errcode.None // also",
+		oldText: "the write of the first.\n\treturn p.version,",
+		newText: "the write of the first.\n\treturn p.written,",
 		tests:   simulatedShareGroup,
 	},
 	{

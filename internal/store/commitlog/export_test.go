@@ -21,4 +21,4 @@ func (l *Log) Batches() ([]record.Batch, error) {
 }
 
 // SetUnreadBytes makes the rest of the current segment group appear to take n bytes.
-func (c *Compaction) SetUnreadBytes(n int64) { c.unread = n }
+func (c *Compaction) SetUnreadBytes(n int64) { c.groupBytesLeft = n }
