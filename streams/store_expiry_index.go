@@ -91,6 +91,7 @@ func (e *expiryIndex) popBefore(limit string) (key string, ok bool, err error) {
 func (e *expiryIndex) loadMore() error {
 	budget := e.maxBytes() / 2
 	e.hasUnloaded = false
+	lastAdded := ""
 	var parseErr error
 	err := e.store.ScanExpiryIndex([]byte(e.unloadedFrom), func(key []byte) bool {
 		if len(key) < expiryTimeBytes {
@@ -103,12 +104,16 @@ func (e *expiryIndex) loadMore() error {
 			return false
 		}
 		budget -= expiryKeyOverhead + len(key)
-		e.add(string(key))
+		lastAdded = string(key)
+		e.add(lastAdded)
 		return true
 	})
 	err = errors.Join(err, parseErr)
-	if err != nil { // Config.OnFailure may skip it, so the next call must read these keys again
+	if err != nil { // Config.OnFailure may skip it, so the next call must read the remaining keys
 		e.hasUnloaded = true
+		if lastAdded != "" {
+			e.unloadedFrom = lastAdded + "\x00" // the next key in byte order
+		}
 	}
 	return err
 }
