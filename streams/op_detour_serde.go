@@ -61,8 +61,8 @@ func (s roundTripCheckingSerde[T]) appendVerified(dst []byte, v T) ([]byte, erro
 // isDeclared is set if the user has chosen s for the stream, and not just JSON as the default.
 func survivesRoundTrip[T any](s serde.Serde[T], isDeclared bool) bool {
 	if _, isJSON := s.(typeChecker); isJSON { // serde.JSON implements that interface
-		check := jsonRoundTrip{trustsMarshalers: isDeclared, seen: make(map[reflect.Type]bool)}
-		return check.keeps(reflect.TypeFor[T]())
+		check := jsonRoundTrip{trustsMarshalers: isDeclared, seen: make(map[jsonVisit]bool)}
+		return check.keeps(reflect.TypeFor[T](), false /* isAddressable */)
 	}
 	// A serde whose encoding depends on its topic may need a schema registry, and the topology must not
 	// depend on reaching that.
@@ -93,30 +93,50 @@ type jsonRoundTrip struct {
 	// trustsMarshalers accepts the types that encode and decode themselves. They may lose data, as
 	// time.Time does with its location.
 	trustsMarshalers bool
-	seen             map[reflect.Type]bool // ends the recursion of a recursive type
+	seen             map[jsonVisit]bool // ends the recursion of a recursive type
 }
 
-func (j jsonRoundTrip) keeps(t reflect.Type) bool {
-	if j.seen[t] {
+// jsonVisit is a type that jsonRoundTrip has reached. Its encoding depends on both fields.
+type jsonVisit struct {
+	t             reflect.Type
+	isAddressable bool
+}
+
+// keeps checks t and the types in it. encoding/json calls a marshaler with a pointer receiver only
+// if the value isAddressable, but it always calls an unmarshaler.
+func (j jsonRoundTrip) keeps(t reflect.Type, isAddressable bool) bool {
+	visit := jsonVisit{t, isAddressable}
+	if j.seen[visit] {
 		return true
 	}
-	j.seen[t] = true
+	j.seen[visit] = true
 	encodesItself := implements[json.Marshaler](t) || implements[encoding.TextMarshaler](t)
+	if !isAddressable {
+		encodesItself = encodesItself && hasJSONMarshaler(t)
+	}
 	decodesItself := implements[json.Unmarshaler](t) || implements[encoding.TextUnmarshaler](t)
 	if encodesItself || decodesItself {
 		return j.trustsMarshalers && encodesItself && decodesItself
 	}
 	switch t.Kind() {
-	case reflect.Pointer, reflect.Slice, reflect.Array:
-		return j.keeps(t.Elem())
+	case reflect.Pointer, reflect.Slice:
+		return j.keeps(t.Elem(), true /* isAddressable */)
+	case reflect.Array:
+		return j.keeps(t.Elem(), isAddressable)
 	case reflect.Map:
-		return isJSONMapKey(t.Key()) && j.keeps(t.Key()) && j.keeps(t.Elem())
+		keepsKeys := isJSONMapKey(t.Key()) && j.keeps(t.Key(), false /* isAddressable */)
+		return keepsKeys && j.keeps(t.Elem(), false /* isAddressable */)
 	case reflect.Struct:
-		return j.keepsFields(t, make(map[string]bool))
+		return j.keepsFields(t, isAddressable, make(map[string]bool))
 	case reflect.Interface, reflect.Func, reflect.Chan, reflect.Complex64, reflect.Complex128, reflect.UnsafePointer:
 		return false
 	}
 	return true
+}
+
+// hasJSONMarshaler reports whether t itself, and not just a pointer to it, has a marshaler.
+func hasJSONMarshaler(t reflect.Type) bool {
+	return t.Implements(reflect.TypeFor[json.Marshaler]()) || t.Implements(reflect.TypeFor[encoding.TextMarshaler]())
 }
 
 // isJSONMapKey reports whether encoding/json supports maps with keys of type t.
@@ -128,7 +148,7 @@ func isJSONMapKey(t reflect.Type) bool {
 
 // keepsFields checks the fields of a struct. names has those of the JSON object so far, because
 // encoding/json omits fields whose names collide.
-func (j jsonRoundTrip) keepsFields(t reflect.Type, names map[string]bool) bool {
+func (j jsonRoundTrip) keepsFields(t reflect.Type, isAddressable bool, names map[string]bool) bool {
 	for f := range t.Fields() {
 		tag := f.Tag.Get("json")
 		name, _, _ := strings.Cut(tag, ",")
@@ -138,14 +158,14 @@ func (j jsonRoundTrip) keepsFields(t reflect.Type, names map[string]bool) bool {
 		case tag == "-":
 			return false
 		case isInlined && f.Type.Kind() == reflect.Struct:
-			if !j.keepsFields(f.Type, names) {
+			if !j.keepsFields(f.Type, isAddressable, names) {
 				return false
 			}
 		case isInlined && f.Type.Kind() == reflect.Pointer: // its fields are not checked for collisions
 			return false
 		default:
 			name = cmp.Or(name, f.Name)
-			if !f.IsExported() || names[name] || !j.keeps(f.Type) {
+			if !f.IsExported() || names[name] || !j.keeps(f.Type, isAddressable) {
 				return false
 			}
 			names[name] = true

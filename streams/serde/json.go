@@ -15,6 +15,10 @@ import (
 // encoding/json omits unexported fields. Builder.Build therefore rejects a type that contains a
 // struct with only such fields, and a key type with any. Tag a field `json:"-"` to omit it on
 // purpose.
+//
+// encoding/json ignores a marshaler with a pointer receiver unless a pointer or a slice leads to the
+// value, with no map in between. Build rejects such a type if it also has an unmarshaler or would
+// lose data. Use *big.Int, for example, and not big.Int.
 func JSON[T any]() Serde[T] { return jsonSerde[T]{} }
 
 type jsonSerde[T any] struct{}
@@ -23,8 +27,7 @@ func (jsonSerde[T]) Append(dst []byte, v T) ([]byte, error) {
 	b := bytes.NewBuffer(dst)
 	e := json.NewEncoder(b)
 	e.SetEscapeHTML(false)
-	// encoding/json calls a marshaler with a pointer receiver only for an addressable value.
-	if err := e.Encode(&v); err != nil {
+	if err := e.Encode(v); err != nil {
 		return dst, err
 	}
 	return bytes.TrimSuffix(b.Bytes(), []byte("\n")), nil
@@ -38,21 +41,51 @@ func (jsonSerde[T]) Decode(b []byte) (v T, err error) {
 // CheckType returns an error if encoding would lose the contents of a struct in T. If key is set, it
 // must not lose any field, because distinct keys would become equal.
 func (jsonSerde[T]) CheckType(key bool) error {
-	return checkJSONType(reflect.TypeFor[T](), key, make(map[reflect.Type]bool))
+	return checkJSONType(reflect.TypeFor[T](), false /* isAddressable */, key, make(map[jsonVisit]bool))
 }
 
-// checkJSONType implements CheckType for t and the types in it. seen ends the recursion of a
-// recursive type.
-func checkJSONType(t reflect.Type, key bool, seen map[reflect.Type]bool) error {
+// jsonVisit is a type that checkJSONType has reached. Its encoding depends on both fields.
+type jsonVisit struct {
+	t             reflect.Type
+	isAddressable bool
+}
+
+// checkJSONType implements CheckType for t and the types in it. encoding/json calls a marshaler with
+// a pointer receiver only if the value isAddressable. seen ends the recursion of a recursive type.
+func checkJSONType(t reflect.Type, isAddressable, key bool, seen map[jsonVisit]bool) error {
 	if t.PkgPath() == "github.com/moldau/moldau/streams" && strings.HasPrefix(t.Name(), "Windowed[") {
-		return checkJSONType(t.Field(0).Type, key, seen) // its marshaler encodes the inner key as usual
+		// Its marshaler encodes a copy of the inner key as usual.
+		return checkJSONType(t.Field(0).Type, false /* isAddressable */, key, seen)
 	}
-	if seen[t] || hasMarshaler(t) {
+	visit := jsonVisit{t, isAddressable}
+	if seen[visit] {
 		return nil
 	}
-	seen[t] = true
-	if k := t.Kind(); k == reflect.Pointer || k == reflect.Slice || k == reflect.Array || k == reflect.Map {
-		return checkJSONType(t.Elem(), key, seen)
+	seen[visit] = true
+	pointer := reflect.PointerTo(t)
+	if !hasMarshaler(pointer) {
+		return checkJSONContents(t, isAddressable, key, seen)
+	}
+	if isAddressable || hasMarshaler(t) {
+		return nil
+	}
+	// The marshaler is ignored, but an unmarshaler is not, and it expects what the marshaler writes.
+	if hasUnmarshaler(pointer) || checkJSONContents(t, isAddressable, key, seen) != nil {
+		return fmt.Errorf("JSON would not restore %v, because it ignores a marshaler with a pointer receiver "+
+			"for a value that is not addressable: use a pointer, %v", t, pointer)
+	}
+	return nil
+}
+
+// checkJSONContents checks the elements or fields of a type that is not encoded by a marshaler.
+func checkJSONContents(t reflect.Type, isAddressable, key bool, seen map[jsonVisit]bool) error {
+	switch t.Kind() {
+	case reflect.Pointer, reflect.Slice:
+		return checkJSONType(t.Elem(), true /* isAddressable */, key, seen)
+	case reflect.Array:
+		return checkJSONType(t.Elem(), isAddressable, key, seen)
+	case reflect.Map:
+		return checkJSONType(t.Elem(), false /* isAddressable */, key, seen)
 	}
 	if t.Kind() != reflect.Struct || t.PkgPath() == "sync" {
 		return nil
@@ -71,7 +104,7 @@ func checkJSONType(t reflect.Type, key bool, seen map[reflect.Type]bool) error {
 			encoded = true
 		case f.IsExported() || isEmbeddedStruct:
 			encoded = true
-			if err := checkJSONType(f.Type, key, seen); err != nil {
+			if err := checkJSONType(f.Type, isAddressable, key, seen); err != nil {
 				return err
 			}
 		case omitted == "":
@@ -85,8 +118,13 @@ func checkJSONType(t reflect.Type, key bool, seen map[reflect.Type]bool) error {
 	return nil
 }
 
-// hasMarshaler reports whether encoding/json leaves the encoding of t to a method.
+// hasMarshaler reports whether the method set of t has a marshaler that encoding/json knows.
 func hasMarshaler(t reflect.Type) bool {
-	p := reflect.PointerTo(t)
-	return p.Implements(reflect.TypeFor[json.Marshaler]()) || p.Implements(reflect.TypeFor[encoding.TextMarshaler]())
+	return t.Implements(reflect.TypeFor[json.Marshaler]()) || t.Implements(reflect.TypeFor[encoding.TextMarshaler]())
+}
+
+// hasUnmarshaler reports whether the method set of t has an unmarshaler that encoding/json knows.
+func hasUnmarshaler(t reflect.Type) bool {
+	return t.Implements(reflect.TypeFor[json.Unmarshaler]()) ||
+		t.Implements(reflect.TypeFor[encoding.TextUnmarshaler]())
 }

@@ -225,11 +225,60 @@ func checkReencode[T any](t *testing.T, s Serde[T], b []byte) {
 	}
 }
 
-func TestJSONCallsMarshalerWithPointerReceiver(t *testing.T) {
+// oneWay has a marshaler with a pointer receiver and no unmarshaler.
+type oneWay[T any] struct{ N T }
+
+func (*oneWay[T]) MarshalText() ([]byte, error) { return []byte("text"), nil }
+
+// twoWay has only exported fields, but its unmarshaler cannot read them.
+type twoWay struct{ N int }
+
+func (*twoWay) MarshalText() ([]byte, error) { return []byte("text"), nil }
+func (*twoWay) UnmarshalText([]byte) error   { return nil }
+
+func TestJSONIgnoresMarshalerWithPointerReceiver(t *testing.T) {
+	t.Parallel()
+	got, err := JSON[oneWay[int]]().Append(nil, oneWay[int]{N: 7})
+	if want := `{"N":7}`; err != nil || string(got) != want {
+		t.Errorf("got %s, %v; want %s", got, err, want)
+	}
+}
+
+func TestJSONCheckOfMarshalerWithPointerReceiver(t *testing.T) {
 	t.Parallel()
 	type account struct{ Balance big.Int }
-	got, err := JSON[account]().Append(nil, account{Balance: *big.NewInt(7)})
-	if want := `{"Balance":7}`; err != nil || string(got) != want {
-		t.Errorf("got %s, %v; want %s", got, err, want)
+	type pointerThenValue struct {
+		Pointer *big.Int
+		Value   big.Int
+	}
+	type hidden struct{ n int }
+	type checker interface{ CheckType(key bool) error }
+	for _, s := range []checker{
+		jsonSerde[*big.Int]{},
+		jsonSerde[*account]{},
+		jsonSerde[[]account]{},
+		jsonSerde[*[1]big.Int]{},
+		jsonSerde[map[string][]big.Int]{},
+		jsonSerde[struct{ *big.Int }]{},
+		jsonSerde[netip.Addr]{},
+		jsonSerde[oneWay[int]]{},
+	} {
+		if err := s.CheckType(false /* key */); err != nil {
+			t.Errorf("%T: %v", s, err)
+		}
+	}
+	for _, s := range []checker{
+		jsonSerde[big.Int]{},
+		jsonSerde[account]{},
+		jsonSerde[[1]big.Int]{},
+		jsonSerde[*map[string]big.Int]{},
+		jsonSerde[pointerThenValue]{},
+		jsonSerde[twoWay]{},
+		jsonSerde[oneWay[hidden]]{},
+	} {
+		err := s.CheckType(false /* key */)
+		if err == nil || !strings.Contains(err.Error(), "use a pointer") {
+			t.Errorf("%T: got %v, want the advice to use a pointer", s, err)
+		}
 	}
 }
