@@ -81,7 +81,7 @@ func ReadFile(fsys FS, name string, limit int64) ([]byte, error) {
 		return nil, err
 	}
 	if size > limit {
-		return nil, &fs.PathError{Op: "read", Path: name, Err: errors.New("file exceeds the size limit")}
+		return nil, &fs.PathError{Op: "read", Path: name, Err: ErrFileTooLarge}
 	}
 	b := make([]byte, size)
 	n, err := f.ReadAt(b, 0)
@@ -91,6 +91,9 @@ func ReadFile(fsys FS, name string, limit int64) ([]byte, error) {
 	}
 	return b, nil
 }
+
+// ErrFileTooLarge means that a file exceeds the limit given to ReadFile.
+var ErrFileTooLarge = errors.New("file exceeds the size limit")
 
 // WriteFile atomically replaces the named file in dir: it writes and syncs a temporary file,
 // renames it and syncs the directory. If the error satisfies NoSpace, which means a full volume or

@@ -164,7 +164,8 @@ func (l *Log) persistCopiedProducers(end moldau.Offset) error {
 	base := segs[len(segs)-2].base
 	t, err := l.readSnapshot(base)
 	if errors.Is(err, fs.ErrNotExist) {
-		t.reset(base) // only a segment at which the log began without any producer has no snapshot
+		// This is a segment at which the log began without any producer, or whose snapshot was lost.
+		t.reset(base)
 	} else if err != nil {
 		return err
 	}

@@ -230,9 +230,10 @@ func (l *Log) readSnapshot(at moldau.Offset) (producerTable, error) {
 
 var errInvalidSnapshot = errors.New("invalid snapshot")
 
-// isSnapshotLost reports whether readSnapshot failed because the file is missing or torn.
+// isSnapshotLost reports whether readSnapshot failed because the file is missing, torn or
+// oversized.
 func isSnapshotLost(err error) bool {
-	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, errInvalidSnapshot)
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, errInvalidSnapshot) || errors.Is(err, env.ErrFileTooLarge)
 }
 
 // CheckSnapshot returns an error unless b is a valid producer snapshot.

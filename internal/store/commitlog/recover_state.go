@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
@@ -154,7 +155,7 @@ func (r *recoverer) recoverProducers(end moldau.Offset) error {
 		l.firstDirty.Store(0)
 	}
 	// The producer state is replayed from the first scanned segment on. If none was scanned, as
-	// after a clean shutdown, firstScanned is MaxInt64 and the snapshot at end is enough.
+	// after a clean shutdown, firstScanned is MaxInt64 and a valid snapshot at end is enough.
 	err := l.loadProducers(&r.scanner, r.segs, min(end, r.firstScanned), end, r.resume, r.addNote)
 	// A transaction that began in the compacted range has ended, even if compaction has removed its
 	// marker.
@@ -194,6 +195,13 @@ func (l *Log) loadProducers(
 			l.producers = t
 			l.snapshotAt = at
 			break
+		}
+		// Only the snapshot of the first segment knows the transactions that began before it, for
+		// example in the remote log. A lack of file descriptors says nothing about the file.
+		canRebuild := at > segs[0].base || at == 0
+		isReplaceable := canRebuild && !env.TooManyFiles(err)
+		if !isSnapshotLost(err) && !isReplaceable {
+			return fmt.Errorf("read producer snapshot: %w", err)
 		}
 		addNote("ignored an invalid producer snapshot: %v", err)
 		if err := l.removeSnapshot(at); err != nil {
