@@ -156,9 +156,9 @@ func (lm *Manager) runMoveLoop(ctx context.Context) {
 		case errors.Is(err, errCancelled):
 			lm.logger.Info("replica move cancelled", "partition", m.partition.Name.String(), "to", m.to.path)
 		case err != nil:
-			// After a failure past the rename, the partition is offline, and the next startup finds
-			// it in the destination.
-			lm.logger.Error("replica move failed; the replica stays in its log directory",
+			// The replica usually stays where it is. After a failure past the rename, it is offline,
+			// and the next startup finds it in the destination.
+			lm.logger.Error("replica move failed",
 				"partition", m.partition.Name.String(), "to", m.to.path, "error", err)
 		default:
 			lm.logger.Info("moved replica to another log directory",

@@ -217,15 +217,18 @@ func (lm *Manager) ReleaseDamagedCopies(p *partition.Partition) {
 				lm.damaged.add(c.dir, logdir.DamagedCopy{TopicID: p.ID, Partition: c.partition, Dir: c.path})
 				return // the next change of the partition tries again
 			}
+			local := p.Local(log)
 			if err != nil && !errors.Is(err, fs.ErrNotExist) {
 				// Other segments may be readable, so the copy counts as having records that p lacks,
 				// from the earliest leader epoch.
 				epoch, end = 0, math.MaxInt64
+				// The records may as well be newer than an unclean election, which then is no consent
+				// to their loss.
+				local.Elections.Unclean = 0
 			}
-			local := p.Local(log)
 			// If the cluster has lost the metadata under which the directory's logs were written,
 			// the copy's leader epochs do not prove that its records were rightly removed.
-			// JudgeReplaced then keeps all that p lacks.
+			// JudgeDamagedLog then keeps all that p lacks.
 			local.Unverified = c.dir.history.lost
 			lm.disposeDamaged(c, lm.noteFor(p.Name, p.ID, replica.JudgeDamagedLog(log, epoch, end, local)))
 		})

@@ -13,6 +13,15 @@ import (
 // After an election without a replica that had all committed records, a read error does not prove
 // that the damaged copy has none of them.
 func TestUnreadableDamagedCopyIsKeptAfterARecoveryElection(t *testing.T) {
+	expectUnreadableCopyIsKept(t, schema.Elections{Recovery: 3})
+}
+
+// The records of the copy may have been written after the unclean election.
+func TestUnreadableDamagedCopyIsKeptAfterAnUncleanElection(t *testing.T) {
+	expectUnreadableCopyIsKept(t, schema.Elections{OutsideISR: 1, Recovery: 1, Unclean: 1})
+}
+
+func expectUnreadableCopyIsKept(t *testing.T, elections schema.Elections) {
 	disk := memfs.New()
 	h := newHarness(t, disk, "/data")
 	old := h.addDirtyPartition("t", 2)
@@ -20,7 +29,7 @@ func TestUnreadableDamagedCopyIsKeptAfterARecoveryElection(t *testing.T) {
 	p := u.ReplacePartition(old)
 	u.Commit()
 	<-p.Loaded()
-	p.BecomeFollower(partition.Leadership{Self: 1, Leader: 2, Epoch: 3, Elections: schema.Elections{Recovery: 3}})
+	p.BecomeFollower(partition.Leadership{Self: 1, Leader: 2, Epoch: 3, Elections: elections})
 	disk.SetHook(func(op memfs.Op) error {
 		if op.Kind == "open" && strings.Contains(op.Name, "-damaged/") && strings.HasSuffix(op.Name, ".log") {
 			return syscall.EIO

@@ -162,8 +162,10 @@ func (s *scrubber) scrubSegment(
 		return 0, false
 	case p.IsGone() || p.Log() != log: // deleted, replaced, or moved to another directory
 		return 0, false
-	case env.TooManyFiles(err): // that says nothing about the segment, which the next round reads again
-		return res.Base + 1, true
+	case env.TooManyFiles(err): // that says nothing about the rest of the segment, which the next round reads
+		if len(res.Corruptions) == 0 {
+			return res.Base + 1, true
+		}
 	case err != nil: // treat a read error as corruption
 		res.Corruptions = append(res.Corruptions, commitlog.Corruption{
 			Offset: res.Base,

@@ -121,3 +121,31 @@ func TestLackOfDescriptorsIsNoCorruption(t *testing.T) {
 		t.Errorf("the round continues: %v, with the findings %v", ok, s.currentFindings())
 	}
 }
+
+func TestLackOfDescriptorsKeepsTheCorruptionBeforeIt(t *testing.T) {
+	disk := memfs.New()
+	h := newHarness(t, disk, "/data")
+	p := h.addDirtyPartition("t", 12)
+	segment, err := disk.Open(filepath.Join(p.Log().Dir(), "00000000000000000000.log"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer segment.Close()
+	if _, err := segment.WriteAt([]byte("damage"), 1000); err != nil {
+		t.Fatal(err)
+	}
+	// The read fails once the scrubber has passed the corrupt batch and the one after it.
+	read := int64(0)
+	failLater := func(_ context.Context, n int64) error {
+		read += n
+		if read > 400_000 {
+			return syscall.EMFILE
+		}
+		return nil
+	}
+	s := &scrubber{lm: h.Manager, dir: h.dirs[0]}
+	s.scrubSegment(t.Context(), p, 0, failLater)
+	if read <= 400_000 || len(s.mu.findings) != 1 {
+		t.Errorf("after %d bytes, the findings are %v", read, s.mu.findings)
+	}
+}
