@@ -107,7 +107,7 @@ func (r *logReader) read(fsys env.FS, path string) error {
 			continue // the checkpoint covers the whole segment
 		}
 		isActive := i == len(files)-1
-		if err := r.readSegment(fsys, filepath.Join(path, f.Name), isActive); err != nil {
+		if err := r.readSegment(fsys, filepath.Join(path, f.Name), f.Base, isActive); err != nil {
 			return fmt.Errorf("%s: %w", f.Name, err)
 		}
 	}
@@ -133,7 +133,7 @@ func (r *logReader) readCheckpoint(fsys env.FS, path string) error {
 }
 
 // readSegment reads the new entries of a segment. The active segment may end in a partial write.
-func (r *logReader) readSegment(fsys env.FS, path string, active bool) error {
+func (r *logReader) readSegment(fsys env.FS, path string, base moldau.Offset, active bool) error {
 	f, err := fsys.OpenRead(path)
 	if err != nil {
 		return err
@@ -143,14 +143,29 @@ func (r *logReader) readSegment(fsys env.FS, path string, active bool) error {
 	if err != nil {
 		return err
 	}
-	stoppedAt, err := commitlog.Walk(f, 0 /* pos */, size, func(_ int64, b record.Batch) error { return r.add(b) })
+	next := base // the offset that the walk has reached, which may be below the checkpoint's end
+	add := func(_ int64, b record.Batch) error {
+		next = b.LastOffset() + 1
+		return r.add(b)
+	}
+	// As at startup, only the headers of the entries that the checkpoint covers must be valid.
+	from, err := skipBatchesBelow(f, size, base, r.end())
+	if err != nil {
+		return err
+	}
+	stoppedAt, err := commitlog.Walk(f, from, size, add)
+	if from > 0 && errors.Is(err, commitlog.ErrInvalidBatch) {
+		// The real fault may be a wrong size in a skipped batch, which only its CRC reveals.
+		next = base
+		stoppedAt, err = commitlog.Walk(f, 0 /* pos */, size, add)
+	}
 	if !active || !errors.Is(err, commitlog.ErrInvalidBatch) {
 		return err
 	}
 	// As at startup, the invalid data is no partial write if a later entry shows that it was synced.
 	isTorn, inspectErr := new(commitlog.Inspector).IsTornWrite(f,
-		commitlog.SegmentFile{Path: path, Size: size},
-		commitlog.CorruptRange{From: stoppedAt, Offset: r.end(), Epoch: ident.NoEpoch},
+		commitlog.SegmentFile{Base: base, Path: path, Size: size},
+		commitlog.CorruptRange{From: stoppedAt, Offset: next, Epoch: ident.NoEpoch},
 		commitlog.RangeContext{
 			ShutdownKind: commitlog.ShutdownRebooted, // which can tear the most
 			LastSegment:  true,
@@ -163,6 +178,25 @@ func (r *logReader) readSegment(fsys env.FS, path string, active bool) error {
 	return fmt.Errorf("%w. The corrupt entries may be committed. Use another node's metadata, restore the file from "+
 		"a backup, or discard them and all later entries with: moldau log repair %s --truncate --apply",
 		err, filepath.Dir(path))
+}
+
+// skipBatchesBelow returns the position of the first batch in a segment that reaches offset end or
+// whose header does not continue the segment. It reads only the headers.
+func skipBatchesBelow(f env.File, size int64, base, end moldau.Offset) (int64, error) {
+	h := make(record.Batch, record.HeaderLen)
+	pos := int64(0)
+	for next := base; size-pos > record.HeaderLen; next = h.LastOffset() + 1 {
+		if _, err := f.ReadAt(h, pos); err != nil {
+			return 0, err
+		}
+		isCovered := h.BaseOffset() == next && h.LastOffset() < end
+		fits := h.Size() >= record.HeaderLen && int64(h.Size()) <= size-pos
+		if !isCovered || !fits {
+			break
+		}
+		pos += int64(h.Size())
+	}
+	return pos, nil
 }
 
 func (r *logReader) add(b record.Batch) error {

@@ -6,11 +6,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -111,6 +113,33 @@ func TestReadMetadataCountsUnconfirmedEntries(t *testing.T) {
 	damage(30)
 	if _, err := ReadMetadata(e.FS, "/a:1"); !errors.Is(err, commitlog.ErrInvalidBatch) {
 		t.Errorf("reading a log whose first entry is corrupt: got %v", err)
+	}
+
+	// Entries that a checkpoint covers need only valid headers.
+	path := filepath.Join("/b:1", MetadataDir, "00000000000000000000.log")
+	whole, err := ReadMetadata(e.FS, "/b:1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	end := whole.End().Offset
+	readAfterCheckpoint := func() (moldau.Offset, error) {
+		r := logReader{}
+		r.image, _ = metadata.Empty().Apply(end-2, whole.End().Epoch, nil) // covers all but the last entry
+		err := r.readSegment(e.FS, path, 0 /* base */, true /* active */)
+		return r.end(), err
+	}
+	segment, err = e.FS.Open(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer segment.Close()
+	damage(record.HeaderLen)
+	if got, err := readAfterCheckpoint(); got != end || err != nil {
+		t.Errorf("with a corrupt covered record, the log ends at %d, want %d: %v", got, end, err)
+	}
+	damage(8) // the size of the first batch
+	if _, err := readAfterCheckpoint(); !errors.Is(err, commitlog.ErrInvalidBatch) {
+		t.Errorf("with a corrupt covered header: got %v", err)
 	}
 }
 
