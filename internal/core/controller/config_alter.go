@@ -162,10 +162,26 @@ func (b *alterBatch) alter(c resourceChange) ([]schema.Record, *apiError) {
 	if apiErr := c.fill(a); apiErr != nil {
 		return nil, apiErr
 	}
+	if apiErr := a.checkPlainBrokerID(); apiErr != nil {
+		return nil, apiErr
+	}
 	if apiErr := a.validate(); apiErr != nil {
 		return nil, apiErr
 	}
 	return a.records(), nil
+}
+
+// checkPlainBrokerID rejects setting a config under a broker name like "01", which no broker would
+// read. Entries that are already stored under such a name can be deleted.
+func (a *alteration) checkPlainBrokerID() *apiError {
+	if a.res.Type != schema.BrokerResource || a.res.Name == "" || len(a.set) == 0 {
+		return nil
+	}
+	plain := strconv.Itoa(int(a.env.Config.NodeID)) // checkBroker has accepted only this broker
+	if a.res.Name != plain {
+		return apiErrorf(errcode.InvalidRequest, "%.100q is not a plain broker ID: use %q", a.res.Name, plain)
+	}
+	return nil
 }
 
 // records returns a record for each added, changed or deleted entry. Broker entries are written
@@ -360,7 +376,7 @@ func checkBroker(env Env, name string) *apiError {
 	}
 	id, err := strconv.ParseInt(name, 10, 32)
 	switch {
-	case err != nil, name != strconv.Itoa(int(id)): // no broker would read a config stored under "01"
+	case err != nil:
 		return apiErrorf(errcode.InvalidRequest, "%.100q is not a broker ID", name)
 	case ident.BrokerID(id) != env.Config.NodeID:
 		return apiErrorf(errcode.InvalidRequest, "this is broker %d: send requests for broker %d to that broker",

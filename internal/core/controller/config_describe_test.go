@@ -6,7 +6,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
@@ -47,10 +46,35 @@ func TestDescribeConfigsRetainsOnlyRequestedKeys(t *testing.T) {
 	}
 }
 
-func TestBrokerResourceNeedsThePlainID(t *testing.T) {
-	for name, isValid := range map[string]bool{"1": true, "01": false, "+1": false} {
-		if apiErr := checkBroker(Env{Config: &config.Broker{NodeID: 1}}, name); (apiErr == nil) != isValid {
-			t.Errorf("%q: %v", name, apiErr)
+func TestOnlySettingABrokerConfigNeedsThePlainID(t *testing.T) {
+	im, env := oneBroker(t)
+	plain := strconv.Itoa(int(env.Config.NodeID))
+	alter := func(name string, op kmsg.IncrementalAlterConfigOp) errcode.Code {
+		req := kmsg.NewPtrIncrementalAlterConfigsRequest()
+		req.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{
+			ResourceType: kmsg.ConfigResourceTypeBroker,
+			ResourceName: name,
+			Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{
+				{Name: "log.retention.ms", Op: op, Value: kmsg.StringPtr("3600000")},
+			},
+		}}
+		resp, _ := IncrementalAlterConfigs(im, req, env)
+		return errcode.Code(resp.Resources[0].ErrorCode)
+	}
+	for _, name := range []string{plain, "0" + plain, "+" + plain} {
+		if code := alter(name, kmsg.IncrementalAlterConfigOpSet); (code == errcode.None) != (name == plain) {
+			t.Errorf("setting for %q: %v", name, code)
+		}
+		if code := alter(name, kmsg.IncrementalAlterConfigOpDelete); code != errcode.None {
+			t.Errorf("deleting for %q: %v", name, code)
+		}
+		req := kmsg.NewPtrDescribeConfigsRequest()
+		req.Resources = []kmsg.DescribeConfigsRequestResource{{
+			ResourceType: kmsg.ConfigResourceTypeBroker,
+			ResourceName: name,
+		}}
+		if code := DescribeConfigs(im, req, env, nil).Resources[0].ErrorCode; code != 0 {
+			t.Errorf("describing %q: error code %d", name, code)
 		}
 	}
 }
