@@ -52,16 +52,16 @@ index exists. An installation, or an upgrade that repairs a cluster, therefore p
 // checkScale fails unless the StatefulSet can shrink to replicas pods. A pod's index is its node
 // ID.
 func (c *cli) checkScale(ctx context.Context, replicas int32, podName string) (scaleCheck, error) {
-	needed, err := c.neededNodes(ctx, replicas)
+	cl, err := c.connectQuietly(ctx)
 	if err != nil {
-		if podName != "" && areAbsentFromDNS(ctx, net.DefaultResolver.LookupHost, podName, int(replicas)) {
-			return scaleCheck{Safe: true, Reason: "the cluster does not respond, but no running pod is removed"}, nil
-		}
-		return scaleCheck{}, &admin.Error{
-			Message: fmt.Sprintf("cannot tell whether the nodes from %d on are still needed: %v", replicas, err),
-			Hint:    "repair the cluster first, or skip this check with scaleDownGuard.check=false",
-			Err:     err,
-		}
+		return checkScaleByDNS(ctx, replicas, podName, err)
+	}
+	defer cl.Close()
+	requestCtx, cancel := context.WithTimeout(ctx, c.timeout)
+	defer cancel()
+	needed, err := neededNodes(requestCtx, cl, replicas)
+	if err != nil {
+		return checkScaleByDNS(ctx, replicas, podName, err)
 	}
 	if len(needed) > 0 {
 		ids := strings.Trim(fmt.Sprint(needed), "[]")
@@ -70,24 +70,32 @@ func (c *cli) checkScale(ctx context.Context, replicas int32, podName string) (s
 			Hint:    "keep or restore their pods, and first run: moldau cluster decommission " + ids,
 		}
 	}
+	// Metadata silently omits the topics that the caller may not describe. The cluster has
+	// responded, so DNS is no substitute for this check.
+	if err := cl.admin.CheckAllTopicsVisible(requestCtx); err != nil {
+		return scaleCheck{}, err
+	}
 	return scaleCheck{Safe: true, Reason: fmt.Sprintf("no node from %d on has partitions or is a voter", replicas)}, nil
 }
 
-// neededNodes returns the sorted IDs, from first on, of the nodes that have replicas or are voters.
-func (c *cli) neededNodes(ctx context.Context, first int32) ([]int32, error) {
-	cl, err := c.connectQuietly(ctx)
-	if err != nil {
-		return nil, err
+// checkScaleByDNS is checkScale for a cluster that does not respond. cause is the failed request's
+// error.
+func checkScaleByDNS(ctx context.Context, replicas int32, podName string, cause error) (scaleCheck, error) {
+	if podName != "" && areAbsentFromDNS(ctx, net.DefaultResolver.LookupHost, podName, int(replicas)) {
+		return scaleCheck{Safe: true, Reason: "the cluster does not respond, but no running pod is removed"}, nil
 	}
-	defer cl.Close()
-	ctx, cancel := context.WithTimeout(ctx, c.timeout)
-	defer cancel()
+	return scaleCheck{}, &admin.Error{
+		Message: fmt.Sprintf("cannot tell whether the nodes from %d on are still needed: %v", replicas, cause),
+		Hint:    "repair the cluster first, or skip this check with scaleDownGuard.check=false",
+		Err:     cause,
+	}
+}
+
+// neededNodes returns the sorted IDs, from first on, of the nodes that are voters or have replicas
+// of a visible topic.
+func neededNodes(ctx context.Context, cl *client, first int32) ([]int32, error) {
 	quorum, err := cl.admin.Quorum(ctx)
 	if err != nil {
-		return nil, err
-	}
-	// Metadata silently omits the topics that the caller may not describe.
-	if err := cl.admin.CheckAllTopicsVisible(ctx); err != nil {
 		return nil, err
 	}
 	cluster, err := cl.kadm.Metadata(ctx)

@@ -50,10 +50,12 @@ func TestConfigurePodWithoutTheAPI(t *testing.T) {
 }
 
 func TestCheckScaleMustSeeAllTopics(t *testing.T) {
-	options := cluster.BrokerOptions(t, t.TempDir(),
+	options := cluster.BrokerOptions(t, t.TempDir(), "node.id=3",
 		"authorizer.class.name="+config.StandardAuthorizer, "allow.everyone.if.no.acl.found=true")
 	s := newShell(t, "MOLDAU_BOOTSTRAP="+cluster.StartBroker(t, options).Info().Bootstrap)
 	s.expect("kubernetes check-scale 4", exitOK, "safe")
 	s.expect("acl add --principal alice --operation read --topic hidden", exitOK, "added 1 ACL")
 	s.expect("kubernetes check-scale 4", exitFailed, "must see all topics")
+	s.expect("kubernetes check-scale 4 --pod-name absent..invalid", exitFailed, "must see all topics")
+	s.expect("kubernetes check-scale 3 --pod-name absent..invalid", exitFailed, "moldau cluster decommission 3")
 }
