@@ -64,8 +64,7 @@ func (cl *Client) Apply(ctx context.Context, plan *Plan, o ApplyOptions) error {
 		rate:      o.BytesPerSecond,
 		running:   map[moldau.TopicPartition]*runningMove{},
 		throttled: map[string]throttledReplicas{},
-
-		hasPermanentThrottle: map[string]bool{},
+		permanent: map[string]throttledReplicas{},
 	}
 	for _, m := range plan.Moves {
 		if m.Running {
@@ -154,9 +153,8 @@ type applier struct {
 	pending   []Move // not started yet
 	running   map[moldau.TopicPartition]*runningMove
 	throttled map[string]throttledReplicas // the lists of throttled replicas that have been set, by topic
+	permanent map[string]throttledReplicas // the lists that an operator has set to "*", by topic
 	rateIsSet bool                         // the brokers have been given rate
-
-	hasPermanentThrottle map[string]bool // by topic: a list of its throttled replicas is "*"
 
 	movesDone int   // finished moves
 	bytesDone int64 // the size of the finished moves

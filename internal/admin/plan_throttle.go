@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,6 +30,47 @@ func IsThrottleConfig(key string) bool {
 // throttledReplicas holds the two lists of one topic, each as "partition:broker,…".
 type throttledReplicas struct{ leaders, followers string }
 
+// allReplicas is the list that throttles every replica. No reassignment sets it, so it is an
+// operator's permanent setting.
+const allReplicas = "*"
+
+// permanentLists returns those of a topic's lists that are allReplicas. The others are empty.
+func permanentLists(configs map[string]string) throttledReplicas {
+	var permanent throttledReplicas
+	if configs[leaderReplicasKey] == allReplicas {
+		permanent.leaders = allReplicas
+	}
+	if configs[followerReplicasKey] == allReplicas {
+		permanent.followers = allReplicas
+	}
+	return permanent
+}
+
+// overriddenBy returns r with each list replaced by the permanent one, if there is one.
+func (r throttledReplicas) overriddenBy(permanent throttledReplicas) throttledReplicas {
+	return throttledReplicas{
+		leaders:   cmp.Or(permanent.leaders, r.leaders),
+		followers: cmp.Or(permanent.followers, r.followers),
+	}
+}
+
+// configChanges sets each list, or deletes it if it is empty. It leaves a permanent list alone.
+func (r throttledReplicas) configChanges() []kadm.AlterConfig {
+	var changes []kadm.AlterConfig
+	add := func(key, list string) {
+		switch list {
+		case allReplicas:
+		case "":
+			changes = append(changes, kadm.AlterConfig{Op: kadm.DeleteConfig, Name: key})
+		default:
+			changes = append(changes, kadm.AlterConfig{Name: key, Value: &list})
+		}
+	}
+	add(leaderReplicasKey, r.leaders)
+	add(followerReplicasKey, r.followers)
+	return changes
+}
+
 // throttle makes the throttled replicas exactly those of the running and the next moves. A finished
 // move must leave the lists: its traffic would count against the rate and starve the others. A move
 // is one partition's reassignment, and a.rate the limit in bytes per second, or 0 for none.
@@ -52,29 +94,28 @@ func (a *applier) throttle(ctx context.Context, next []Move) error {
 		}
 		a.rateIsSet = true
 	}
-	if err := a.omitPermanentlyThrottled(ctx, wanted); err != nil {
+	if err := a.loadPermanentLists(ctx, wanted); err != nil {
 		return err
 	}
 	changed := map[throttledReplicas][]string{} // topics that need the same change share a request
 	for _, topic := range slices.Sorted(maps.Keys(union(wanted, a.throttled))) {
 		if wanted[topic] != a.throttled[topic] {
-			changed[wanted[topic]] = append(changed[wanted[topic]], topic)
+			lists := wanted[topic].overriddenBy(a.permanent[topic])
+			changed[lists] = append(changed[lists], topic)
 		}
 	}
-	for lists, topics := range changed {
-		if err := a.cl.setThrottledReplicas(ctx, lists, topics); err != nil {
-			return err
-		}
+	if err := a.cl.setThrottledReplicas(ctx, changed); err != nil {
+		return err
 	}
 	a.throttled = wanted
 	return nil
 }
 
-// omitPermanentlyThrottled removes the topics whose lists are an operator's permanent setting.
-func (a *applier) omitPermanentlyThrottled(ctx context.Context, lists map[string]throttledReplicas) error {
+// loadPermanentLists adds the topics of lists to a.permanent.
+func (a *applier) loadPermanentLists(ctx context.Context, lists map[string]throttledReplicas) error {
 	var unchecked []string
 	for topic := range lists {
-		if _, isChecked := a.hasPermanentThrottle[topic]; !isChecked {
+		if _, isChecked := a.permanent[topic]; !isChecked {
 			unchecked = append(unchecked, topic)
 		}
 	}
@@ -83,15 +124,9 @@ func (a *applier) omitPermanentlyThrottled(ctx context.Context, lists map[string
 		return err
 	}
 	for _, topic := range unchecked {
-		a.hasPermanentThrottle[topic] = isPermanentThrottle(configs[topic])
+		a.permanent[topic] = permanentLists(configs[topic])
 	}
-	maps.DeleteFunc(lists, func(topic string, _ throttledReplicas) bool { return a.hasPermanentThrottle[topic] })
 	return nil
-}
-
-// isPermanentThrottle reports whether a topic has the list "*", which no reassignment sets.
-func isPermanentThrottle(configs map[string]string) bool {
-	return configs[leaderReplicasKey] == "*" || configs[followerReplicasKey] == "*"
 }
 
 // throttleLists returns, by topic, the replicas that send and that receive the copies for moves.
@@ -118,19 +153,18 @@ func throttleLists(moves []Move) map[string]throttledReplicas {
 	return lists
 }
 
-// setThrottledReplicas sets the lists of topics, or deletes them if lists is the zero value.
-func (cl *Client) setThrottledReplicas(ctx context.Context, lists throttledReplicas, topics []string) error {
-	changes := []kadm.AlterConfig{
-		{Name: leaderReplicasKey, Value: &lists.leaders},
-		{Name: followerReplicasKey, Value: &lists.followers},
-	}
-	if lists == (throttledReplicas{}) {
-		changes = []kadm.AlterConfig{
-			{Op: kadm.DeleteConfig, Name: leaderReplicasKey},
-			{Op: kadm.DeleteConfig, Name: followerReplicasKey},
+// setThrottledReplicas applies the configChanges of each pair of lists to its topics.
+func (cl *Client) setThrottledReplicas(ctx context.Context, topicsByLists map[throttledReplicas][]string) error {
+	for lists, topics := range topicsByLists {
+		changes := lists.configChanges()
+		if len(changes) == 0 {
+			continue
+		}
+		if err := firstAlterError(cl.kadm.AlterTopicConfigs(ctx, changes, topics...)); err != nil {
+			return err
 		}
 	}
-	return firstAlterError(cl.kadm.AlterTopicConfigs(ctx, changes, topics...))
+	return nil
 }
 
 // removeThrottles deletes the lists of throttled replicas from all topics, and then the rates from
@@ -145,19 +179,22 @@ func (cl *Client) removeThrottles(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	var throttled []string
-	permanent := false
+	changed := map[throttledReplicas][]string{}
+	keepsRates := false
 	for topic, c := range configs {
-		if isPermanentThrottle(c) {
-			permanent = true
-		} else if c[leaderReplicasKey]+c[followerReplicasKey] != "" {
-			throttled = append(throttled, topic)
+		current := throttledReplicas{leaders: c[leaderReplicasKey], followers: c[followerReplicasKey]}
+		permanent := permanentLists(c)
+		if current != permanent {
+			changed[permanent] = append(changed[permanent], topic)
+		}
+		if permanent != (throttledReplicas{}) {
+			keepsRates = true
 		}
 	}
-	if err := cl.setThrottledReplicas(ctx, throttledReplicas{}, throttled); err != nil {
+	if err := cl.setThrottledReplicas(ctx, changed); err != nil {
 		return err
 	}
-	if permanent {
+	if keepsRates {
 		return nil
 	}
 	return cl.alterLiveBrokers(ctx,

@@ -119,8 +119,8 @@ func (cl *Client) CancelSelected(ctx context.Context, isSelected func(Reassignme
 	if len(errs) > 0 || len(running) < len(all) {
 		return cancelled, errors.Join(errs...)
 	}
-	// This deletes the replication throttle configs of all topics and brokers. No reassignment is
-	// left, so that also removes what an interrupted command has left behind.
+	// No reassignment is left, so this also removes the throttles that an interrupted command has
+	// left behind. It keeps each list of throttled replicas that is "*", and then also the rates.
 	return cancelled, cl.removeThrottles(ctx)
 }
 
