@@ -222,7 +222,7 @@ func (d *decoder) fieldsBeyondKey(ctx context.Context, r *kgo.Record) (extra []s
 		return nil, nil
 	}
 	key, err := d.toJSON(ctx, r, true /* isKey */)
-	isUnreadable := asBadRecord(err) != nil || postgres.IsPermanent(err)
+	isUnreadable := asBadRecord(err) != nil || postgres.IsPermanent(err) || registry.IsForbidden(err)
 	if isUnreadable {
 		return nil, nil
 	}

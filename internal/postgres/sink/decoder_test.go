@@ -3,9 +3,12 @@ package sink
 import (
 	"context"
 	"errors"
+	"fmt"
+	"net/http"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sr"
 
 	"github.com/moldau/moldau/internal/recordjson"
 	"github.com/moldau/moldau/streams/serde"
@@ -23,10 +26,15 @@ func (s failingSchemas) ToJSON(context.Context, serde.Context, []byte) (registry
 }
 
 func TestKeyCheckIsNotSkippedWhileTheRegistryIsDown(t *testing.T) {
+	refusal := func(status int) error {
+		return fmt.Errorf("%w: %w", serde.ErrTemporary, &sr.ResponseError{StatusCode: status})
+	}
 	for cause, want := range map[error]error{
-		serde.ErrTemporary:       serde.ErrTemporary,
-		recordjson.ErrNoRegistry: nil,
-		errors.New("malformed"):  nil,
+		refusal(http.StatusUnauthorized): serde.ErrTemporary,
+		refusal(http.StatusForbidden):    nil,
+		serde.ErrTemporary:               serde.ErrTemporary,
+		recordjson.ErrNoRegistry:         nil,
+		errors.New("malformed"):          nil,
 	} {
 		d := decoder{table: &table{key: []int{0}}, options: &Options{}, schemas: failingSchemas{err: cause}}
 		withSchemaID := &kgo.Record{Key: []byte{0, 0, 0, 0, 1, 2}}

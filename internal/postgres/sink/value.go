@@ -181,7 +181,7 @@ func (c *column) debeziumTimeOfDay(n int64) ([]byte, error) {
 	const millisecond, second, minute, hour = 1e3, 1e6, 60e6, 3600e6 // in microseconds
 	if c.hasMilliseconds() {
 		if n < 0 || n > 24*hour/millisecond {
-			return nil, errOtherUnit
+			return nil, errNotMilliseconds
 		}
 		n *= millisecond
 	}
@@ -189,6 +189,10 @@ func (c *column) debeziumTimeOfDay(n int64) ([]byte, error) {
 }
 
 var errOtherUnit = errors.New("the number has another unit; give the column the precision that it has in the source")
+
+// Some of Debezium's connectors and modes send microseconds for a time of any precision.
+var errNotMilliseconds = errors.New("the number is not a time of day in milliseconds; if the source sends " +
+	"microseconds, as MySQL and time.precision.mode=adaptive_time_microseconds do, give the column the type time(6)")
 
 // hasMilliseconds reports whether a time or a timestamp has at most three fractional digits.
 func (c *column) hasMilliseconds() bool { return c.Modifier >= 0 && c.Modifier <= 3 }

@@ -1,6 +1,9 @@
 package sink
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 func TestDebeziumTimeHasTheUnitOfItsPrecision(t *testing.T) {
 	for _, c := range []struct {
@@ -17,6 +20,9 @@ func TestDebeziumTimeHasTheUnitOfItsPrecision(t *testing.T) {
 		got, err := col.debeziumTime([]byte(c.number))
 		if string(got) != c.want || (err != nil) != (c.want == "") {
 			t.Errorf("%s as time(%d): got %q, %v, want %q", c.number, c.precision, got, err, c.want)
+		}
+		if err != nil && !strings.Contains(err.Error(), "time(6)") {
+			t.Errorf("%s as time(%d): the error has no remedy: %v", c.number, c.precision, err)
 		}
 	}
 }
