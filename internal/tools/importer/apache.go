@@ -244,7 +244,9 @@ func (c *sourceCluster) apply(rec schema.Record) {
 	case *schema.RemoveDelegationToken:
 		delete(c.tokens, r.ID)
 	case *schema.ClearELR:
-		for t := range c.image.Topics() {
+		// c.image lacks the earlier records of this batch. The position of the copy is not used.
+		current, _ := c.image.Apply(c.end, 0 /* epoch */, c.batch)
+		for t := range current.Topics() {
 			if r.Topic == "" || r.Topic == t.Name {
 				c.clearELR(t)
 			}
@@ -254,10 +256,11 @@ func (c *sourceCluster) apply(rec schema.Record) {
 	}
 }
 
-// clearELR empties the eligible leader replicas of a topic's partitions.
+// clearELR empties the ELR and the last known ELR of a topic's partitions.
 func (c *sourceCluster) clearELR(t *metadata.Topic) {
 	for i, p := range t.Partitions {
-		if len(p.ReassignmentAndELR().ELR) == 0 {
+		state := p.ReassignmentAndELR()
+		if len(state.ELR) == 0 && len(state.LastKnownELR) == 0 {
 			continue
 		}
 		change := schema.NewPartitionChange()

@@ -208,3 +208,18 @@ func TestClearedELRProvesNothing(t *testing.T) {
 		}
 	}
 }
+
+func TestClearELRCoversItsOwnBatch(t *testing.T) {
+	c := newCluster()
+	c.replay(&schema.Topic{Name: "t", ID: topicID})
+	c.replay(&schema.Partition{TopicID: topicID, Partition: 0, ELR: []ident.BrokerID{1}})
+	c.replay(&schema.Partition{TopicID: topicID, Partition: 1, LastKnownELR: []ident.BrokerID{1}})
+	c.replay(&schema.ClearELR{Topic: "t"})
+	image, _ := c.image.Apply(c.end, 0 /* epoch */, c.batch)
+	for i := range 2 {
+		got := image.Topic("t").Partitions[i].ReassignmentAndELR()
+		if len(got.ELR) > 0 || len(got.LastKnownELR) > 0 {
+			t.Errorf("partition %d keeps %+v", i, got)
+		}
+	}
+}
