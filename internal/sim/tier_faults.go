@@ -155,7 +155,9 @@ func (sim *simulation) toggleTiering(*machine) bool {
 // must then equal the total retention, which -2 selects.
 func (sim *simulation) pauseCopying(*machine) bool {
 	topic := pick(sim.scheduler, dataTopic, trimmedTopic)
-	isSubmitted := sim.setConfigs(topic, copyDisableKey, "true",
+	if sim.committed.Topic(topic) == nil { // only a plan with retention has trimmedTopic
+		return false
+	}
+	return sim.setConfigs(topic, copyDisableKey, "true",
 		localRetentionBytesKey, "-2", localRetentionMsKey, "-2")
-	return isSubmitted && sim.committed.Topic(topic) != nil // only a plan with retention has trimmedTopic
 }
