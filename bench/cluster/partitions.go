@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/bench/subject"
-	"github.com/twmb/franz-go/pkg/kerr"
 )
 
 // topicPartitionsMax is the size of the topics that make up the partitions workload.

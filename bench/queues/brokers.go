@@ -134,7 +134,7 @@ func (s *session) startRabbit(ctx context.Context, dir string) (*broker, error) 
 		b.stop()
 		return nil, err
 	}
-	server.PID = pid // of the process to measure; signals go to the script that has started it
+	server.PID = pid // of the process to measure; only SIGTERM goes to the script that has started it
 	return b, nil
 }
 

@@ -370,7 +370,6 @@ BACKUP defaults to the most recent one. The exit code is 1 if a problem is found
 		Args: argsBetween(1, 2),
 	}
 	return withRepository(cmd, func(cmd *cobra.Command, repo backup.Repository, args []string) error {
-		// Newest returns the manifest of the named backup, or of the most recent one.
 		m, err := backup.ReadManifestOrNewest(cmd.Context(), repo, backupIDArg(args))
 		if err != nil {
 			return err
