@@ -24,6 +24,7 @@ type sourceSettings struct {
 	// that cannot be decoded. It is set for every internal topic but that of a repartitioned
 	// stream.
 	mustNotLoseRecords bool
+	hasTableChanges    bool // it is the topic of a GroupTable, a TopN or a foreign-key join
 	// userHeaders is set if operators add headers of their own to the topic's records. It returns a
 	// record's headers without those, for Config.OnFailure.
 	userHeaders func([]Header) []Header
@@ -87,6 +88,7 @@ func newMessageSource[K, V any](
 	out := newSourceOutput(b, n, topic, keys, values, &options{})
 	n.sourceSettings.mustNotLoseRecords = true
 	n.sourceSettings.userHeaders = userHeaders
+	n.sourceSettings.hasTableChanges = true
 	return out
 }
 

@@ -102,15 +102,16 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 			}
 			if n.kind == sourceNode {
 				sub.Sources = append(sub.Sources, taskrunner.Source{
-					Topic:       n.topic,
-					Pattern:     n.sourceSettings.pattern,
-					Internal:    n.hasInternalTopic,
-					Partitions:  n.partitions,
-					Latest:      n.sourceSettings.latest,
-					Flow:        graph.flows[n],
-					Lossless:    n.sourceSettings.mustNotLoseRecords,
-					UserHeaders: n.sourceSettings.userHeaders, // removes the headers that operators add
-					PartitionOf: n.declaredPartition,
+					Topic:           n.topic,
+					Pattern:         n.sourceSettings.pattern,
+					Internal:        n.hasInternalTopic,
+					Partitions:      n.partitions,
+					Latest:          n.sourceSettings.latest,
+					Flow:            graph.flows[n],
+					Lossless:        n.sourceSettings.mustNotLoseRecords,
+					UserHeaders:     n.sourceSettings.userHeaders, // removes the headers that operators add
+					HasTableChanges: n.sourceSettings.hasTableChanges,
+					PartitionOf:     n.declaredPartition,
 				})
 				sources = append(sources, n.sourceSettings)
 			}

@@ -150,10 +150,13 @@ func TestLateOfSelfJoinShiftsNoNames(t *testing.T) {
 // A table that gets a store in a later version has no earlier rows in it.
 func TestNewStoreIsReported(t *testing.T) {
 	t.Parallel()
-	describe := func(opts ...streams.DerivedTableOption) *streams.Builder {
+	describe := func(isGrouped bool, opts ...streams.DerivedTableOption) *streams.Builder {
 		b := streams.NewBuilder()
 		rows := streams.TableSource(b, "in0", serde.String, serde.Int64, streams.Materialized("rows"))
 		rows.Filter(func(string, int64) bool { return false }, opts...).ToStream().To("out")
+		if isGrouped {
+			sumOfRows(rows)
+		}
 		return b
 	}
 	in := newLoopInput(1, 0)
@@ -161,7 +164,7 @@ func TestNewStoreIsReported(t *testing.T) {
 	var warnings atomic.Int32
 	for _, i := range r.instances {
 		i.config.Logger = logtest.To(func(msg string, _ error) {
-			if strings.HasPrefix(msg, "new store lacks") {
+			if strings.HasSuffix(msg, "lacks the input that was processed before") {
 				warnings.Add(1)
 			}
 		})
@@ -170,9 +173,11 @@ func TestNewStoreIsReported(t *testing.T) {
 		topology     *streams.Builder
 		wantWarnings int32
 	}{
-		{describe(), 0},
-		{describe(streams.Materialized("none")), generatedPartitions},
-		{describe(streams.Materialized("none")), 0}, // the store is still empty
+		{describe(false), 0},
+		{describe(false, streams.Materialized("none")), generatedPartitions},
+		{describe(false, streams.Materialized("none")), 0}, // the store is still empty
+		{describe(true, streams.Materialized("none")), 1},  // the first instance creates the topic
+		{describe(true, streams.Materialized("none")), 0},
 	} {
 		warnings.Store(0)
 		r.deploy(c.topology)

@@ -15,7 +15,7 @@ import (
 // running, or an upstream application with pending output keeps a partition active. previous may be nil.
 func (s *progressSnapshot) markIdlePartitions(previous *progressSnapshot, config *Config) {
 	if previous != nil {
-		s.trackUpstreamAdvances(previous)
+		s.trackUpstreamAdvances(previous, config)
 	}
 	for _, source := range s.sources {
 		if source.Internal {
@@ -65,7 +65,7 @@ func (s *progressSnapshot) awaitsUpstream(p partitionProgress, source *Flow) (is
 		// maxObservationGap is the longest normal time between two polls, so both mean "at about
 		// the last poll".
 		isAdvancing := s.at.Sub(upstream.advancedAt) < maxObservationGap
-		keepsUp := s.at.Sub(upstream.caughtUpTo) < maxObservationGap
+		keepsUp := s.at.Sub(upstream.keptUpAt) < maxObservationGap
 		mayBeIdle := sink.mayChangeTimestampsFor(source) && isAdvancing && keepsUp
 		if !mayBeIdle {
 			return true, maxTimestamp
@@ -87,8 +87,10 @@ func (s *progressSnapshot) upstreamLimitOf(partitions []moldau.TopicPartition) i
 	return lowest
 }
 
-// trackUpstreamAdvances sets advancedAt, awaited and caughtUpTo for each upstream sink.
-func (s *progressSnapshot) trackUpstreamAdvances(previous *progressSnapshot) {
+// trackUpstreamAdvances sets advancedAt, awaited and keptUpAt for each upstream sink.
+func (s *progressSnapshot) trackUpstreamAdvances(previous *progressSnapshot, config *Config) {
+	// An application keeps up if it lags no more than an ordinary producer may pause.
+	maxLag := max(config.IdleTimeout, maxObservationGap)
 	for name, before := range previous.upstream {
 		upstream, ok := s.upstream[name]
 		if !ok {
@@ -99,10 +101,12 @@ func (s *progressSnapshot) trackUpstreamAdvances(previous *progressSnapshot) {
 			upstream.advancedAt = s.at
 		}
 		upstream.awaited = before.awaited
-		upstream.caughtUpTo = before.caughtUpTo
+		upstream.keptUpAt = before.keptUpAt
 		isKnown := !upstream.inputs.polledAt.IsZero()
 		if isKnown && upstream.inputs.hasReachedEndsOf(upstream.awaited) {
-			upstream.caughtUpTo = upstream.awaited.polledAt
+			if s.at.Sub(upstream.awaited.polledAt) <= maxLag {
+				upstream.keptUpAt = s.at
+			}
 			upstream.awaited = upstream.inputs
 		}
 		s.upstream[name] = upstream

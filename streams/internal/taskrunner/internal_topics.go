@@ -3,6 +3,7 @@ package taskrunner
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -235,6 +236,11 @@ func (i *Instance) ensureSourceTopic(ctx context.Context, name string, source So
 			i.setPartitionCount(name, n)
 			return nil
 		}
+		if source.HasTableChanges {
+			if err := i.warnIfTableHasRows(ctx, name); err != nil {
+				return err
+			}
+		}
 	}
 	if source.Internal {
 		// Segments have only 50 MiB, because DeleteRecords frees whole segments.
@@ -242,6 +248,25 @@ func (i *Instance) ensureSourceTopic(ctx context.Context, name string, source So
 		return i.createInternalTopic(ctx, cluster.Topic{Name: name, Partitions: partitions, Config: defaults})
 	}
 	_, err := i.countPartitions(ctx, name, missingTopicWait)
+	return err
+}
+
+// warnIfTableHasRows is called before the topic of a GroupTable, a TopN or a foreign-key join is created. If the
+// application has processed input before, that operator lacks the rows that its table already has.
+func (i *Instance) warnIfTableHasRows(ctx context.Context, topic string) error {
+	var offsets []cluster.Offset
+	err := i.retry(ctx, func() (err error) {
+		offsets, err = i.cluster.AllOffsets(ctx, i.config.Application)
+		return err
+	})
+	wasProcessed := func(o cluster.Offset) bool {
+		_, isOwn := checkpointEntries(o) // a reset sets offsets too
+		return isOwn && o.Offset > 0
+	}
+	if slices.ContainsFunc(offsets, wasProcessed) {
+		i.log("new operator on a table lacks the input that was processed before", errors.New("if the table has rows, "+
+			"its result is wrong; reset the application unless the table is new too"), "topic", topic)
+	}
 	return err
 }
 

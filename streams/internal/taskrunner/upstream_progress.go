@@ -26,9 +26,9 @@ type upstreamProgress struct {
 
 	inputs upstreamInputs
 	// awaited are the inputs at an earlier poll, whose end offsets the application has not been seen to
-	// reach yet. caughtUpTo is the time of the last poll whose end offsets it has reached.
-	awaited    upstreamInputs
-	caughtUpTo time.Time
+	// reach yet. keptUpAt is the time of the last poll that found such end offsets reached in time.
+	awaited  upstreamInputs
+	keptUpAt time.Time
 }
 
 // upstreamInputs has the input partitions of an upstream sink at one poll. It is zero if they are unknown.
@@ -41,7 +41,8 @@ type upstreamInputs struct {
 // hasReachedEndsOf reports whether the application has processed all records that existed at another poll.
 func (in upstreamInputs) hasReachedEndsOf(other upstreamInputs) bool {
 	for id, position := range in.positions {
-		if position < other.ends[id] {
+		end := min(other.ends[id], in.ends[id]) // the topic may have been recreated
+		if position < end {
 			return false
 		}
 	}
@@ -114,17 +115,30 @@ func (u *upstreamPoll) progressOf(
 	}
 	watermark := sink.watermarkIn(offsets.current)
 	inputs := sink.inputsIn(offsets.current)
+	isAhead := watermark > reached || u.holdsRecordsBack(inputs, watermark)
+	// Only a reader whose timestamps may differ from the writer's needs to know more in that case.
+	mayChangeTimestamps := sink.mayBeRetimed || u.instance.plan.extractsTimestamps()
+	if isAhead && !mayChangeTimestamps {
+		return upstreamProgress{watermark: watermark, pending: true}
+	}
 	positions, err := u.fetchInputs(ctx, inputs)
 	progress := upstreamProgress{watermark: watermark, inputs: positions}
 	hasBacklog := !positions.hasReachedEndsOf(positions)
 	isUnknown := err != nil && (isDirect || !isPermanentError(ctx, err))
-	progress.pending = watermark > reached || u.holdsRecordsBack(inputs, watermark) || hasBacklog || isUnknown
+	progress.pending = isAhead || hasBacklog || isUnknown
 	if !progress.pending {
 		// The application has nothing to do, but it may be waiting for another one that is down.
 		u.followWriters(ctx, inputs, false /* isDirect */)
 		progress.pending = slices.ContainsFunc(inputs, u.awaitsWriter)
 	}
 	return progress
+}
+
+// extractsTimestamps reports whether any source has a timestamp extractor.
+func (p *Plan) extractsTimestamps() bool {
+	return slices.ContainsFunc(p.Subs, func(sub Subtopology) bool {
+		return slices.ContainsFunc(sub.Sources, func(s Source) bool { return s.Flow.ExtractsTimestamps })
+	})
 }
 
 // offsetsOf fetches the offsets of an application, once per poll.
