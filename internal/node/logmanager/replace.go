@@ -222,9 +222,10 @@ func (lm *Manager) ReleaseDamagedCopies(p *partition.Partition) {
 				// Other segments may be readable, so the copy counts as having records that p lacks,
 				// from the earliest leader epoch.
 				epoch, end = 0, math.MaxInt64
-				// The records may as well be newer than an unclean election, which then is no consent
-				// to their loss.
+				// The records may as well be newer than an unclean election or a mirror's failover, which
+				// then is no consent to their loss.
 				local.Elections.Unclean = 0
+				local.Snapshot.FailoverEpoch = 0
 			}
 			// If the cluster has lost the metadata under which the directory's logs were written,
 			// the copy's leader epochs do not prove that its records were rightly removed.
