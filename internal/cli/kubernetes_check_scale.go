@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/moldau/moldau/internal/admin"
 )
@@ -70,10 +71,9 @@ func (c *cli) checkScale(ctx context.Context, replicas int32, podName string) (s
 			Hint:    "keep or restore their pods, and first run: moldau cluster decommission " + ids,
 		}
 	}
-	// Metadata silently omits the topics that the caller may not describe. The cluster has
-	// responded, so DNS is no substitute for this check.
+	// Metadata silently omits the topics that the caller may not describe.
 	if err := cl.admin.CheckAllTopicsVisible(requestCtx); err != nil {
-		return scaleCheck{}, err
+		return checkScaleByDNS(ctx, replicas, podName, err)
 	}
 	return scaleCheck{Safe: true, Reason: fmt.Sprintf("no node from %d on has partitions or is a voter", replicas)}, nil
 }
@@ -81,6 +81,10 @@ func (c *cli) checkScale(ctx context.Context, replicas int32, podName string) (s
 // checkScaleByDNS is checkScale for a cluster that does not respond. cause is the failed request's
 // error.
 func checkScaleByDNS(ctx context.Context, replicas int32, podName string, cause error) (scaleCheck, error) {
+	isRefused := errors.Is(cause, kerr.TopicAuthorizationFailed) || errors.Is(cause, kerr.ClusterAuthorizationFailed)
+	if isRefused { // the cluster has responded, so DNS is no substitute
+		return scaleCheck{}, cause
+	}
 	if podName != "" && areAbsentFromDNS(ctx, net.DefaultResolver.LookupHost, podName, int(replicas)) {
 		return scaleCheck{Safe: true, Reason: "the cluster does not respond, but no running pod is removed"}, nil
 	}
