@@ -85,6 +85,12 @@ func checkJSONContents(t reflect.Type, isAddressable, key bool, seen map[jsonVis
 	case reflect.Array:
 		return checkJSONType(t.Elem(), isAddressable, key, seen)
 	case reflect.Map:
+		// A key is never addressable, but it is decoded through a pointer.
+		keyPointer := reflect.PointerTo(t.Key())
+		ignoresMarshaler := hasMarshaler(keyPointer) && !hasMarshaler(t.Key())
+		if ignoresMarshaler && keyPointer.Implements(reflect.TypeFor[encoding.TextUnmarshaler]()) {
+			return fmt.Errorf("JSON would not restore the keys of %v: give their MarshalText a value receiver", t)
+		}
 		return checkJSONType(t.Elem(), false /* isAddressable */, key, seen)
 	}
 	if t.Kind() != reflect.Struct || t.PkgPath() == "sync" {

@@ -236,6 +236,16 @@ type twoWay struct{ N int }
 func (*twoWay) MarshalText() ([]byte, error) { return []byte("text"), nil }
 func (*twoWay) UnmarshalText([]byte) error   { return nil }
 
+func TestJSONCheckOfMapKeys(t *testing.T) {
+	t.Parallel()
+	if err := (jsonSerde[map[netip.Addr]int]{}).CheckType(false /* key */); err != nil {
+		t.Error(err)
+	}
+	if err := (jsonSerde[map[twoWay]int]{}).CheckType(false /* key */); err == nil {
+		t.Error("a key whose marshaler is ignored was accepted")
+	}
+}
+
 func TestJSONIgnoresMarshalerWithPointerReceiver(t *testing.T) {
 	t.Parallel()
 	got, err := JSON[oneWay[int]]().Append(nil, oneWay[int]{N: 7})
