@@ -72,17 +72,20 @@ func scanReaderRange[K, V any](r tableReader[K, V], keys keyRange[K], yield func
 // A derived table that is not materialized computes its rows from its parents on each lookup
 // (ST-63).
 type readerSupplier[K, V any] struct {
-	stores                  []*storeSpec         // the stores that it reads
-	windowed                bool                 // derives from a windowed table; cannot be materialized
-	emitFinal               bool                 // readers see rows that EmitFinal has not emitted yet
-	deletesWithoutTombstone bool                 // a row that readers saw may vanish unemitted, by a merge or a filter
-	combinesExpiringRows    bool                 // it joins or aggregates rows with a time to live
-	prepare                 func(which rowValue) // called at build time for each reader
-	open                    func(*taskrunner.Task) tableReader[K, V]
+	stores               []*storeSpec         // the stores that it reads
+	windowed             bool                 // derives from a windowed table; cannot be materialized
+	emitFinal            bool                 // readers see rows that EmitFinal has not emitted yet
+	combinesExpiringRows bool                 // it joins or aggregates rows with a time to live
+	prepare              func(which rowValue) // called at build time for each reader
+	open                 func(*taskrunner.Task) tableReader[K, V]
 	// readsAhead is set for a join in which one side can read an update of the other side before
 	// that update has reached the join. This happens if both sides derive from one table, or if one
-	// uses EmitFinal. The old values in the join's changes may then be missing.
+	// uses EmitFinal. The join computes its old value with the other side's row, which may then be gone
+	// already, so that value may be missing.
 	readsAhead bool
+	// deletesWithoutTombstone is set if readers see open windows that may never be emitted, because sessions
+	// merge or a filter rejects the final value. No tombstone then tells the readers that they are gone.
+	deletesWithoutTombstone bool
 }
 
 // isWindowed reports whether the rows of t are in a window or session store, or derive from one.
@@ -116,7 +119,9 @@ func (t Table[K, V]) connectReader(n *node) {
 	n.joinedWith = append(n.joinedWith, t.out.node)
 	for _, s := range t.backingStores() {
 		if s.onConnectReader != nil {
-			s.onConnectReader(n) // a suppressed table may need another store for this reader
+			// If n could see updates before a suppression has buffered them, that adds a store of
+			// the rows that it has emitted.
+			s.onConnectReader(n)
 		}
 	}
 }
@@ -283,7 +288,8 @@ func joinedSupplier[K, L, R, O any](
 			if windowed {
 				return &r
 			}
-			return &mergeJoinReader[K, L, R, O]{r, serde.Bind(keys, serde.Context{Key: true, Usage: serde.Transient})}
+			inProcess := serde.Context{Key: true, Usage: serde.Transient} // the bytes are only compared
+			return &mergeJoinReader[K, L, R, O]{r, serde.Bind(keys, inProcess)}
 		}}
 }
 

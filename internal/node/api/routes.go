@@ -30,7 +30,8 @@ type Route struct {
 }
 
 // Forwarded reports whether the route's handler runs on the active controller, to which every node
-// forwards the request (KIP-590). errorResponse must support each of these requests.
+// forwards the request (KIP-590). If forwarding fails, errorResponse builds the response, so it needs a
+// case for each of these requests.
 func (r *Route) Forwarded() bool {
 	switch r.Key {
 	case wire.CreateTopics, wire.DeleteTopics, wire.CreatePartitions, wire.AlterConfigs, wire.IncrementalAlterConfigs,
@@ -589,7 +590,8 @@ var privateRoutes = map[wire.Key]handler{
 	wire.AccessShareState: accessShareState,
 	// A follower ends the wait of its own Fetch.
 	wire.WakeFetch: wakeFetch,
-	// A share coordinator has this broker load share partitions that have work without a member.
+	// A share coordinator has this broker load share partitions whose stored state has work left,
+	// such as dead letters to write, although no member fetches from them.
 	wire.LoadSharePartitions: loadSharePartitions,
 	// A follower has the leader check records that arrived corrupt.
 	wire.VerifyLog: verifyLog,
@@ -621,7 +623,7 @@ func (h *Handlers) bindRoutes(routes []Route) {
 		case r.Forwarded():
 			handle = asyncHandler(forward)
 		case isUnforwardedMirrorWrite(r.Key):
-			// A mirror, which copies another cluster, writes with these requests as a client. The
+			// A mirror, which copies another cluster, produces and commits offsets as a client. The
 			// writes of an instance that has been replaced must not be executed.
 			handle = fenceMirrorTasks(handle)
 		}

@@ -35,7 +35,7 @@ const (
 // recovered metadata includes the node's own, the node gives up its log, and then joins like one that
 // has lost it.
 func (m *Manager) checkGeneration(ctx context.Context) error {
-	r, state := m.current()
+	r, state := m.current() // r is what the node has stored about its cluster and its recoveries
 	switch {
 	case state != formation.Member: // it has no metadata log
 		return nil
@@ -47,7 +47,7 @@ func (m *Manager) checkGeneration(ctx context.Context) error {
 		results := m.probeKnown(ctx, generationTimeout, voters, nil /* brokers */)
 		hasOneVoter := len(voters) == 1 // this node, or one that it observes
 		// successor is a node of a later generation. The error reports a rival: another recovery of
-		// the same cluster, while this node's own has a single voter.
+		// the same cluster, while this node's own has a single voter and so could run on its own.
 		successor, err := formation.CheckGeneration(m.Identity(), hasOneVoter, results)
 		switch {
 		case successor != nil:
@@ -143,15 +143,15 @@ func (m *Manager) markSuperseded(generation int) error {
 		return nil
 	}
 	r.SupersededBy = generation
-	if r.Directory.IsZero() { // the node had no record
+	if r.Directory.IsZero() { // the node has never stored a record, which names its directory
 		r.Directory = m.opt.Stored.DirectoryID
 	}
 	return m.store(r)
 }
 
 // AnnounceRecovery calls the voters from before a recovery while this node leads and they have not
-// rejoined. A superseded node stops when it gets the Hello. It must follow Attach, and returns when
-// ctx ends.
+// rejoined. A superseded node stops when it gets the Hello. The quorum must be running (see
+// Attach). It returns when ctx ends.
 func (m *Manager) AnnounceRecovery(ctx context.Context) {
 	r := m.currentRecord()
 	if r.Recovery == nil {
