@@ -16,8 +16,6 @@ func TestCheckScale(t *testing.T) {
 	s := newShell(t, "MOLDAU_BOOTSTRAP="+cluster.StartBroker(t, options).Info().Bootstrap)
 	s.expect("kubernetes check-scale 4", exitOK, "safe")
 	s.expect("kubernetes check-scale 3", exitFailed, "moldau cluster decommission 3")
-	s.expect("acl add --principal alice --operation describe --cluster", exitOK, "added 1 ACL")
-	s.expect("kubernetes check-scale 4 --pod-name absent..invalid", exitFailed)
 	s.expect("kubernetes check-scale 0", exitUsage, "positive")
 
 	// Go's resolver denies a name with an empty label without asking a server.
@@ -60,4 +58,6 @@ func TestCheckScaleMustSeeAllTopics(t *testing.T) {
 	s.expect("kubernetes check-scale 4", exitFailed, "must see all topics")
 	s.expect("kubernetes check-scale 4 --pod-name absent..invalid", exitFailed, "must see all topics")
 	s.expect("kubernetes check-scale 3 --pod-name absent..invalid", exitFailed, "moldau cluster decommission 3")
+	s.expect("acl add --principal alice --operation describe --cluster", exitOK, "added 1 ACL")
+	s.expect("kubernetes check-scale 4 --pod-name absent..invalid", exitFailed, "authoriz")
 }

@@ -164,7 +164,7 @@ func TestNewStoreIsReported(t *testing.T) {
 	var warnings atomic.Int32
 	for _, i := range r.instances {
 		i.config.Logger = logtest.To(func(msg string, _ error) {
-			if strings.HasSuffix(msg, "lacks the input that was processed before") {
+			if strings.Contains(msg, "lacks the input that was processed before") {
 				warnings.Add(1)
 			}
 		})
