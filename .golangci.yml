@@ -56,6 +56,10 @@ linters:
       # The AWS credential chain is defined by the environment variables of the real process.
       - path: ^internal/store/objectstore/s3_credentials\.go$
         linters: [forbidigo]
+      # A relative path of a backup repository is defined by the working directory of the real process.
+      - path: ^internal/tools/backup/directory\.go$
+        text: use of `filepath\.Abs`
+        linters: [forbidigo]
       # Types, constants, errors and seeded generators have no side effects.
       - text: use of `os\.(File|FileInfo|FileMode|DirEntry|PathSeparator|Getpid|Err\w+)`
         linters: [forbidigo]

@@ -261,7 +261,6 @@ func TestJSONCheckOfMarshalerWithPointerReceiver(t *testing.T) {
 		Pointer *big.Int
 		Value   big.Int
 	}
-	type hidden struct{ n int }
 	type checker interface{ CheckType(key bool) error }
 	for _, s := range []checker{
 		jsonSerde[*big.Int]{},
@@ -284,7 +283,7 @@ func TestJSONCheckOfMarshalerWithPointerReceiver(t *testing.T) {
 		jsonSerde[*map[string]big.Int]{},
 		jsonSerde[pointerThenValue]{},
 		jsonSerde[twoWay]{},
-		jsonSerde[oneWay[hidden]]{},
+		jsonSerde[oneWay[big.Int]]{},
 	} {
 		err := s.CheckType(false /* key */)
 		if err == nil || !strings.Contains(err.Error(), "use a pointer") {
