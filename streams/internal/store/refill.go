@@ -83,7 +83,7 @@ func (s *Store) prepareRefill(ctx context.Context, bounds cluster.Bounds, r *ref
 		}
 		at = next
 	}
-	// recent holds the last record that was seen, and take turns it into an offset and a hash.
+	// recent holds the last record that was seen. Its method take returns that offset and hash.
 	if s.recent.isSet {
 		s.last = s.recent.take(s.last.end)
 	}
