@@ -185,7 +185,6 @@ func (w *workload) finish(c *rollingCluster) {
 		return c.expectEnds(ctx, inputTopic, offsets.Offsets())
 	})
 	w.stopCopiers()
-	c.await("the markers of the group", func(ctx context.Context) error { return c.expectStable(ctx, outputTopic) })
 
 	ctx, cancel := context.WithTimeout(w.t.Context(), timeout)
 	defer cancel()

@@ -18,10 +18,16 @@ const observerClient = "end"
 
 const retryBackoff = 10 * time.Millisecond
 
+// markerTimeout is how long a transaction may still be open at the end of a test.
+const markerTimeout = 20 * time.Second
+
 // RecordFinalState records the state of topics at the end of a test: the bounds of each partition,
 // every record visible to a read_committed consumer, and the producers' batch headers. sourceOf
 // maps the value of a copied record to the value of its source; it is nil if no records were
 // copied. The logs must still start at offset 0.
+//
+// A coordinator answers EndTxn before it writes the markers (T-9), so RecordFinalState first waits
+// for open transactions. One that outlasts markerTimeout is recorded, and Check reports it.
 func (h *History) RecordFinalState(
 	ctx context.Context, address string, sourceOf func(value string) string, topics ...string,
 ) error {
@@ -31,7 +37,9 @@ func (h *History) RecordFinalState(
 		return err
 	}
 	defer client.Close()
-	remaining, err := h.recordBounds(ctx, kadm.NewClient(client), topics)
+	admin := kadm.NewClient(client)
+	awaitMarkers(ctx, admin, topics)
+	remaining, err := h.recordBounds(ctx, admin, topics)
 	for len(remaining) > 0 && err == nil {
 		fetches := client.PollFetches(ctx)
 		err = fetches.Err()
@@ -54,6 +62,33 @@ func (h *History) RecordFinalState(
 		return fmt.Errorf("read final state of %q (%d partitions remaining): %w", topics, len(remaining), err)
 	}
 	return h.recordBatches(ctx, address, topics)
+}
+
+// awaitMarkers returns when the topics have no open transaction, or after markerTimeout.
+func awaitMarkers(ctx context.Context, admin *kadm.Client, topics []string) {
+	ctx, cancel := context.WithTimeout(ctx, markerTimeout)
+	defer cancel()
+	for !isStable(ctx, admin, topics) {
+		if !sleep(ctx, retryBackoff) {
+			return
+		}
+	}
+}
+
+// isStable reports whether every last stable offset is known to have reached the high watermark.
+func isStable(ctx context.Context, admin *kadm.Client, topics []string) bool {
+	stable, ends, err := listBounds(ctx, admin, topics)
+	if err != nil {
+		return false
+	}
+	reached := true
+	ends.Each(func(end kadm.ListedOffset) {
+		at, _ := stable.Lookup(end.Topic, end.Partition)
+		if at.Offset < end.Offset {
+			reached = false
+		}
+	})
+	return reached
 }
 
 // recordBatches records a Batch event for every batch that has a producer ID. It uses a client that
@@ -174,16 +209,9 @@ func (h *History) RecordBounds(ctx context.Context, address string, topics ...st
 // recordBounds makes one attempt and returns the last stable offset of each non-empty partition.
 func (h *History) recordBounds(ctx context.Context, admin *kadm.Client, topics []string) (map[Location]int64, error) {
 	from := Now()
-	stable, err := admin.ListCommittedOffsets(ctx, topics...)
+	stable, ends, err := listBounds(ctx, admin, topics)
 	if err != nil {
 		return nil, err
-	}
-	ends, err := admin.ListEndOffsets(ctx, topics...)
-	if err != nil {
-		return nil, err
-	}
-	if err := errors.Join(stable.Error(), ends.Error()); err != nil {
-		return nil, fmt.Errorf("bounds of %q: %w", topics, err)
 	}
 	stableOffsets := map[Location]int64{}
 	ends.Each(func(end kadm.ListedOffset) {
@@ -196,6 +224,22 @@ func (h *History) recordBounds(ctx context.Context, admin *kadm.Client, topics [
 		}
 	})
 	return stableOffsets, nil
+}
+
+// listBounds returns the last stable offsets and, from a later moment, the high watermarks.
+func listBounds(ctx context.Context, admin *kadm.Client, topics []string) (stable, ends kadm.ListedOffsets, err error) {
+	stable, err = admin.ListCommittedOffsets(ctx, topics...)
+	if err != nil {
+		return nil, nil, err
+	}
+	ends, err = admin.ListEndOffsets(ctx, topics...)
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := errors.Join(stable.Error(), ends.Error()); err != nil {
+		return nil, nil, fmt.Errorf("bounds of %q: %w", topics, err)
+	}
+	return stable, ends, nil
 }
 
 // RecordPositions records a group's committed offsets for a topic, after waiting for pending
