@@ -174,7 +174,9 @@ func TestFirstWritesShareSyncs(t *testing.T) {
 	}
 	mu.Lock()
 	defer mu.Unlock()
-	if workers := max(int(b.config.RecoveryThreadsPerDir), 1); manifest > 3*workers {
+	const syncsPerBatch = 3 // of its entries and its two markers
+	workers := max(int(b.config.RecoveryThreadsPerDir), 1)
+	if manifest > 3*workers*syncsPerBatch {
 		t.Errorf("%d syncs of the manifest for %d partitions and %d workers", manifest, partitions, workers)
 	}
 	if n := len(logsIn(t, dir)); n != partitions {

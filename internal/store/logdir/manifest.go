@@ -24,6 +24,12 @@ import (
 //	file    "MOLDAUMF" version:u32 entry*
 //	entry   length:u32 crc:u32 payload        (CRC-32C of the payload)
 //	payload op:u8 (1 add, 2 remove) partition:u32 topic-id:16 topic-name
+//
+// A power loss can keep the later sectors of a write without the earlier ones, which would look
+// like corruption if they held valid entries. A write of several entries, a batch, therefore lies
+// between two markers, and each of the three is synced before the next is written. The first marker
+// announces the length of the batch, and the second announces 0. A marker is the removal of a
+// partition that cannot exist, so releases without markers ignore it.
 const (
 	manifestName    = "moldau.manifest"
 	manifestMagic   = "MOLDAUMF"
@@ -37,6 +43,7 @@ const (
 	addOp         = 1
 	removeOp      = 2
 	manifestSlack = 256 // superseded entries tolerated before a rewrite
+	markerTopic   = "/" // the partition number of a marker is the announced length in bytes
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -50,6 +57,9 @@ type manifest struct {
 	entries int // in the file, including superseded ones
 	live    map[moldau.TopicPartition]ident.TopicID
 	failure error // of an earlier write; all later ones return it
+	// batchEnd is the position at which the announced batch ends, or 0 once its second marker is
+	// written.
+	batchEnd int64
 }
 
 func openManifest(fsys env.FS, dir string) (*manifest, error) {
@@ -68,9 +78,7 @@ func openManifest(fsys env.FS, dir string) (*manifest, error) {
 	return m, nil
 }
 
-// load replays the journal b and truncates a torn final entry. A corrupt entry that is followed by
-// valid ones is an error. A power loss during a write of many entries can look the same, but the
-// file does not show where that write began.
+// load replays the journal b, truncates a torn final write, and makes the rest durable.
 func (m *manifest) load(b []byte) error {
 	validLen, err := m.replay(b)
 	if err != nil {
@@ -88,12 +96,19 @@ func (m *manifest) load(b []byte) error {
 	}
 	m.size = int64(validLen)
 	if validLen < len(b) {
-		return errors.Join(m.file.Truncate(m.size), m.file.Sync())
+		if err := m.file.Truncate(m.size); err != nil {
+			return err
+		}
 	}
-	return nil
+	// A process that was killed may not have synced its last write.
+	if err := m.file.Sync(); err != nil {
+		return err
+	}
+	return m.endBatch()
 }
 
-// replay applies the entries of the journal b, and returns the length of its valid prefix.
+// replay applies the entries of the journal b, and returns the length of its valid prefix. An
+// invalid entry is an error if it is followed by one of a later write.
 func (m *manifest) replay(b []byte) (validLen int, err error) {
 	if len(b) < manifestHead || string(b[:len(manifestMagic)]) != manifestMagic {
 		return 0, errors.New("not a manifest file")
@@ -103,50 +118,89 @@ func (m *manifest) replay(b []byte) (validLen int, err error) {
 	}
 	at := manifestHead
 	for at < len(b) {
-		n := parseEntry(b[at:], m.apply)
+		e, n := parseEntry(b[at:])
+		if n == 0 && m.hasLaterWrite(b, at) {
+			return 0, fmt.Errorf("corrupt entry at byte %d is followed by valid entries", at)
+		}
 		if n == 0 {
-			for later := at + 1; later < len(b); later++ {
-				if parseEntry(b[later:], func(byte, moldau.TopicPartition, ident.TopicID) {}) > 0 {
-					return 0, fmt.Errorf("corrupt entry at byte %d is followed by valid entries", at)
-				}
-			}
 			return at, nil
 		}
 		at += n
-		m.entries++
+		m.apply(e, int64(at))
 	}
 	return at, nil
 }
 
-// parseEntry calls fn with the entry at the start of b and returns its length, or 0 if there is no
-// valid entry.
-func parseEntry(b []byte, fn func(op byte, tp moldau.TopicPartition, id ident.TopicID)) int {
+// hasLaterWrite reports whether the invalid entry at position at of the journal b is followed by a
+// valid one that was not written together with it. That proves that the invalid entry was synced.
+func (m *manifest) hasLaterWrite(b []byte, at int) bool {
+	for later := at + 1; later < len(b); later++ {
+		e, n := parseEntry(b[later:])
+		isInBatch := int64(later) < m.batchEnd && !e.isMarker()
+		if n > 0 && !isInBatch {
+			return true
+		}
+	}
+	return false
+}
+
+// manifestEntry is a decoded entry of the journal.
+type manifestEntry struct {
+	op byte
+	tp moldau.TopicPartition
+	id ident.TopicID
+}
+
+// batchMarker returns the marker that announces a batch of the given length.
+func batchMarker(batchBytes int) manifestEntry {
+	return manifestEntry{op: removeOp, tp: moldau.TopicPartition{Topic: markerTopic, Partition: int32(batchBytes)}}
+}
+
+func (e manifestEntry) isMarker() bool { return e.op == removeOp && e.tp.Topic == markerTopic }
+
+// parseEntry returns the entry at the start of b and its length, which is 0 if there is no valid
+// entry.
+func parseEntry(b []byte) (manifestEntry, int) {
 	if len(b) < entryHead {
-		return 0
+		return manifestEntry{}, 0
 	}
 	payloadLen := binary.BigEndian.Uint32(b)
 	if payloadLen <= entryFixed || payloadLen > entryMax || int(payloadLen) > len(b)-entryHead {
-		return 0
+		return manifestEntry{}, 0
 	}
 	payload := b[entryHead : entryHead+int(payloadLen)] // the payload: op at 0, partition at 1, topic ID at 5
 	isKnownOp := payload[0] == addOp || payload[0] == removeOp
 	if crc32.Checksum(payload, castagnoli) != binary.BigEndian.Uint32(b[4:]) || !isKnownOp {
-		return 0
+		return manifestEntry{}, 0
 	}
 	tp := moldau.TopicPartition{
 		Topic:     string(payload[entryFixed:]),
 		Partition: int32(binary.BigEndian.Uint32(payload[1:])),
 	}
-	fn(payload[0], tp, ident.TopicID(payload[5:entryFixed]))
-	return entryHead + int(payloadLen)
+	return manifestEntry{op: payload[0], tp: tp, id: ident.TopicID(payload[5:entryFixed])}, entryHead + int(payloadLen)
 }
 
-func (m *manifest) apply(op byte, tp moldau.TopicPartition, id ident.TopicID) {
-	if op == addOp {
-		m.live[tp] = id
-	} else {
-		delete(m.live, tp)
+// apply updates the state with an entry of the file. end is the position after its write, or after
+// the entry itself; the two are the same for a marker.
+func (m *manifest) apply(e manifestEntry, end int64) {
+	m.entries++
+	switch {
+	case e.isMarker() && e.tp.Partition == 0:
+		m.batchEnd = 0
+	case e.isMarker():
+		m.batchEnd = end + int64(e.tp.Partition)
+	case e.op == addOp:
+		m.live[e.tp] = e.id
+	default:
+		delete(m.live, e.tp)
 	}
+}
+
+func encodeEntries(entries []manifestEntry) (b []byte) {
+	for _, e := range entries {
+		b = appendEntry(b, e.op, e.tp, e.id)
+	}
+	return b
 }
 
 func appendEntry(b []byte, op byte, tp moldau.TopicPartition, id ident.TopicID) []byte {
@@ -171,23 +225,53 @@ func (m *manifest) rewrite() error {
 	if err == nil {
 		m.file, err = m.fsys.Open(filepath.Join(m.dir, manifestName))
 	}
-	m.size, m.entries = int64(len(b)), len(m.live)
+	m.size = int64(len(b))
+	m.entries = len(m.live)
+	m.batchEnd = 0
 	return err
 }
 
-// write appends entries and syncs them. After an error other than commitlog.ErrNoSpace the content
-// of the file is unknown, and all further writes fail.
-func (m *manifest) write(op byte, entries map[moldau.TopicPartition]ident.TopicID) error {
+// write durably appends an entry for each partition. After an error other than commitlog.ErrNoSpace
+// the content of the file is unknown, and all further writes fail.
+func (m *manifest) write(op byte, partitions map[moldau.TopicPartition]ident.TopicID) error {
 	if m.failure != nil {
 		return m.failure
 	}
-	var b []byte
-	for _, tp := range slices.SortedFunc(maps.Keys(entries), moldau.TopicPartition.Compare) {
-		b = appendEntry(b, op, tp, entries[tp])
-	}
-	if len(b) == 0 {
+	if len(partitions) == 0 {
 		return nil
 	}
+	var entries []manifestEntry
+	for _, tp := range slices.SortedFunc(maps.Keys(partitions), moldau.TopicPartition.Compare) {
+		entries = append(entries, manifestEntry{op: op, tp: tp, id: partitions[tp]})
+	}
+	// A single entry needs markers only if it would otherwise pass for a part of an earlier batch.
+	if len(entries) > 1 || m.batchEnd != 0 {
+		if err := m.append(batchMarker(len(encodeEntries(entries)))); err != nil {
+			return err
+		}
+	}
+	if err := m.append(entries...); err != nil {
+		return err
+	}
+	return m.endBatch()
+}
+
+// endBatch writes the second marker of the last batch, unless that has one. The entries are valid
+// without it, so on a full disk it is left to the next write.
+func (m *manifest) endBatch() error {
+	if m.batchEnd == 0 {
+		return nil
+	}
+	err := m.append(batchMarker(0))
+	if errors.Is(err, commitlog.ErrNoSpace) {
+		return nil
+	}
+	return err
+}
+
+// append writes entries at the end of the file, syncs them and applies them.
+func (m *manifest) append(entries ...manifestEntry) error {
+	b := encodeEntries(entries)
 	_, err := m.file.WriteAt(b, m.size)
 	if err != nil {
 		err = m.rollBack(err)
@@ -202,17 +286,20 @@ func (m *manifest) write(op byte, entries map[moldau.TopicPartition]ident.TopicI
 		return m.failure
 	}
 	m.size += int64(len(b))
-	m.entries += len(entries)
-	for tp, id := range entries {
-		m.apply(op, tp, id)
+	for _, e := range entries {
+		m.apply(e, m.size)
 	}
 	return nil
 }
 
-// rollBack removes the partial entries of a write that failed with err. The error is transient only
-// if that succeeds.
+// rollBack durably removes the partial entries of a write that failed with err, so that a power loss
+// cannot bring them back behind a later write. The error is transient only if that succeeds.
 func (m *manifest) rollBack(err error) error {
-	if undoErr := m.file.Truncate(m.size); undoErr != nil {
+	undoErr := m.file.Truncate(m.size)
+	if undoErr == nil {
+		undoErr = m.file.Sync()
+	}
+	if undoErr != nil {
 		return errors.Join(err, undoErr)
 	}
 	return commitlog.WrapTransient(err)
@@ -232,13 +319,13 @@ func (d *Directory) ManifestPartitions() map[moldau.TopicPartition]ident.TopicID
 	return maps.Clone(d.manifest.live)
 }
 
-// AddToManifest durably adds partitions whose directories exist, with a single sync.
+// AddToManifest durably adds partitions whose directories exist, with at most three syncs.
 func (d *Directory) AddToManifest(partitions map[moldau.TopicPartition]ident.TopicID) error {
 	return d.manifest.write(addOp, partitions)
 }
 
 // CreatePartitionDirs creates the directories of new partitions and adds them to the manifest, with
-// two syncs in total. The directories come first: a crash in between leaves empty unlisted
+// shared syncs. The directories come first: a crash in between leaves empty unlisted
 // directories, whereas the opposite order would look like data loss.
 func (d *Directory) CreatePartitionDirs(partitions map[moldau.TopicPartition]ident.TopicID) error {
 	for tp := range partitions {
@@ -252,7 +339,7 @@ func (d *Directory) CreatePartitionDirs(partitions map[moldau.TopicPartition]ide
 	return d.AddToManifest(partitions)
 }
 
-// RemoveFromManifest durably removes partitions whose files were deleted, with a single sync.
+// RemoveFromManifest durably removes partitions whose files were deleted, with at most three syncs.
 func (d *Directory) RemoveFromManifest(partitions ...moldau.TopicPartition) error {
 	removed := map[moldau.TopicPartition]ident.TopicID{}
 	for _, tp := range partitions {
@@ -264,7 +351,7 @@ func (d *Directory) RemoveFromManifest(partitions ...moldau.TopicPartition) erro
 }
 
 // ReadManifest returns the partitions listed in a log directory's manifest. torn is the size in
-// bytes of an incomplete final entry.
+// bytes of an incomplete final write.
 func ReadManifest(fsys env.FS, dir string) (listed map[moldau.TopicPartition]ident.TopicID, torn int, err error) {
 	b, err := env.ReadFile(fsys, filepath.Join(dir, manifestName), manifestMax)
 	if err != nil {

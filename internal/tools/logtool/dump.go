@@ -482,7 +482,7 @@ func (d *dumper) dumpManifest(path string) error {
 			return err
 		}
 	}
-	if torn > 0 { // the bytes of an incomplete entry at the end of the file
+	if torn > 0 { // the bytes of an incomplete write at the end of the file
 		return d.emit(row("tornBytes", torn))
 	}
 	return nil
