@@ -28,7 +28,8 @@ var patiently = poll.Every(20 * time.Millisecond).For(cluster.Timeout)
 // standby is a cluster with the mirror m. Its source has the topic t, in which the group g is at offset 1.
 type standby struct {
 	*cluster.Cluster
-	t *testing.T
+	t      *testing.T
+	source *cluster.Cluster
 }
 
 func must(t *testing.T, err error) {
@@ -59,14 +60,19 @@ func commit(ctx context.Context, client *kgo.Client, offset int64) error {
 	return kadm.NewClient(client).CommitAllOffsets(ctx, "g", offsets)
 }
 
-func newStandby(t *testing.T) *standby {
-	source := startCluster(t, cluster.Options{Topics: []cluster.Topic{{Name: "t", Partitions: 1}}})
+func newStandby(t *testing.T, sourceConfigs ...string) *standby {
+	topics := []cluster.Topic{{Name: "t", Partitions: 1}}
+	source := startCluster(t, cluster.Options{Topics: topics, Configs: sourceConfigs})
 	client := connect(t, source)
 	must(t, client.ProduceSync(t.Context(), &kgo.Record{Topic: "t"}).FirstErr())
 	patiently.UntilNoError(t, "the source has the offset", func() error { return commit(t.Context(), client, 1) })
 	file := filepath.Join(t.TempDir(), "source.properties")
 	must(t, os.WriteFile(file, []byte("bootstrap.servers="+source.Addrs()[0]), 0o600))
-	s := &standby{Cluster: startCluster(t, cluster.Options{Configs: []string{"moldau.mirror.m.config=" + file}}), t: t}
+	s := &standby{
+		Cluster: startCluster(t, cluster.Options{Configs: []string{"moldau.mirror.m.config=" + file}}),
+		t:       t,
+		source:  source,
+	}
 	s.syncUntil("the offset is copied", func() bool { return s.offset() == 1 })
 	return s
 }

@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -58,20 +60,41 @@ func (t *task) copyNamedTopics(ctx context.Context, source *sourceCluster, names
 	if len(names) == 0 {
 		return nil
 	}
-	described, err := kadm.NewClient(source.client).DescribeTopicConfigs(ctx, names...)
+	configs, readErr := source.readConfigs(ctx, names)
+	return errors.Join(readErr, t.applyTopics(ctx, source, configs))
+}
+
+// readConfigs returns the configs of topics, by name. The error concerns the topics that the result
+// lacks. Those must not be created, because this cluster's default retention could delete their
+// records after a promotion.
+func (s *sourceCluster) readConfigs(ctx context.Context, names []string) (map[string]map[string]string, error) {
+	described, err := kadm.NewClient(s.client).DescribeTopicConfigs(ctx, names...)
 	if err != nil && len(described) == 0 {
-		return fmt.Errorf("cannot read topic configs in the source, which needs DESCRIBE_CONFIGS: %w", err)
+		return nil, fmt.Errorf("cannot read topic configs in the source, which needs DESCRIBE_CONFIGS: %w", err)
 	}
 	configs := map[string]map[string]string{}
+	causes := map[string]error{}
 	for _, resource := range described {
-		// Any other is left out, and copyTopic reports that with the usual cause, a missing
-		// permission.
+		causes[resource.Name] = resource.Err
 		if resource.Err == nil {
 			configs[resource.Name] = mirrortask.TopicConfigs(sourceConfigs(resource.Configs))
 		}
 	}
 	var errs []error
 	for _, name := range names {
+		if _, ok := configs[name]; !ok {
+			cause := cmp.Or(causes[name], err, errors.New("the response omits it"))
+			errs = append(errs, fmt.Errorf("topic %s: its configs cannot be read in the source, "+
+				"which needs DESCRIBE_CONFIGS: %w", name, cause))
+		}
+	}
+	return configs, errors.Join(errs...)
+}
+
+// applyTopics creates or updates the topics that configs names.
+func (t *task) applyTopics(ctx context.Context, source *sourceCluster, configs map[string]map[string]string) error {
+	var errs []error
+	for _, name := range slices.Sorted(maps.Keys(configs)) {
 		if err := t.copyTopic(ctx, name, source.topics[name], configs[name]); err != nil {
 			errs = append(errs, fmt.Errorf("topic %s: %w", name, err))
 		}
@@ -95,11 +118,8 @@ func sourceConfigs(described []kadm.Config) (configs []mirrortask.SourceConfig) 
 	return configs
 }
 
-// copyTopic creates or updates a topic. configs is nil if they are unknown.
+// copyTopic creates or updates a topic.
 func (t *task) copyTopic(ctx context.Context, name string, source sourceTopic, configs map[string]string) error {
-	if configs == nil { // this cluster's default retention could delete the records after a promotion
-		return errors.New("its configs cannot be read in the source, which needs DESCRIBE_CONFIGS")
-	}
 	local := t.opt.Image().Topic(name)
 	if !t.owns(local) || len(local.Partitions) < int(source.partitions) {
 		err := t.change(ctx, wire.MirrorChange{
@@ -158,21 +178,32 @@ func (t *task) deleteTopics(ctx context.Context, topics []*metadata.Topic) error
 }
 
 // resync replaces topics with empty ones, which are copied from the start. It deletes nothing
-// unless the source has them all. If one cannot be created again now, the periodic sync keeps
-// trying.
+// until the source has told it all that their creation needs. If this cluster cannot create one
+// now, the periodic sync keeps trying.
 func (t *task) resync(ctx context.Context, topics []*metadata.Topic) error {
 	source, err := t.connect(ctx)
 	if err != nil {
 		return err
 	}
 	for _, topic := range topics {
-		if _, ok := source.topics[topic.Name]; !ok {
+		described, ok := source.topics[topic.Name]
+		if !ok {
 			return invalidf("the source has no topic %s, so this may be the only copy: fail it over, or delete it",
 				topic.Name)
 		}
+		if described.partitions == 0 { // the response had an error code for the topic
+			return fmt.Errorf("the source cannot describe its topic %s now", topic.Name)
+		}
+	}
+	configs, err := source.readConfigs(ctx, namesOf(topics))
+	if errors.Is(err, kerr.TopicAuthorizationFailed) {
+		return invalidError{err}
+	}
+	if err != nil {
+		return err
 	}
 	if err := t.deleteTopics(ctx, topics); err != nil {
 		return err
 	}
-	return t.copyNamedTopics(ctx, source, namesOf(topics))
+	return t.applyTopics(ctx, source, configs)
 }
