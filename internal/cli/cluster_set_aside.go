@@ -8,6 +8,7 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -84,27 +85,36 @@ func writeSetAside(w io.Writer, list admin.SetAsideList) {
 // anyBroker is the default of --broker, and selects the copies on all brokers.
 const anyBroker = -1
 
-// findSetAside returns the copies of the named records on one broker, or on any. It fails if a name
-// has none. It omits the brokers that do not respond. `cluster health` reports their copies once
-// they are back.
-func findSetAside(ctx context.Context, cl *client, broker int32, names []string) ([]wire.SetAside, error) {
+// findSetAside returns the copies of the named records on one broker, or on any, and those of the
+// selected brokers that do not respond. It fails if a name has no copy.
+func findSetAside(ctx context.Context, cl *client, broker int32, names []string) (admin.SetAsideList, error) {
 	list, err := cl.admin.ListSetAside(ctx)
 	if err != nil {
-		return nil, err
+		return list, err
 	}
-	found := slices.DeleteFunc(list.Logs, func(s wire.SetAside) bool {
-		isOnOtherBroker := broker != anyBroker && s.Broker != broker
-		return isOnOtherBroker || !slices.Contains(names, s.Name)
+	isOtherBroker := func(id int32) bool { return broker != anyBroker && id != broker }
+	list.Unasked = slices.DeleteFunc(list.Unasked, isOtherBroker)
+	list.Logs = slices.DeleteFunc(list.Logs, func(s wire.SetAside) bool {
+		return isOtherBroker(s.Broker) || !slices.Contains(names, s.Name)
 	})
 	for _, name := range names {
-		if !slices.ContainsFunc(found, func(s wire.SetAside) bool { return s.Name == name }) {
-			return nil, &admin.Error{
-				Message: fmt.Sprintf("no responding broker has set aside %s", name),
+		if !slices.ContainsFunc(list.Logs, func(s wire.SetAside) bool { return s.Name == name }) {
+			missing := fmt.Sprintf("no responding broker has set aside %s", name)
+			return list, &admin.Error{
+				Message: strings.Join(append([]string{missing}, describeUnasked(list)...), "; "),
 				Hint:    "see the names with: moldau cluster set-aside list",
 			}
 		}
 	}
-	return found, nil
+	return list, nil
+}
+
+// describeUnasked returns a clause for each broker that does not respond.
+func describeUnasked(list admin.SetAsideList) (clauses []string) {
+	for _, id := range list.Unasked {
+		clauses = append(clauses, fmt.Sprintf("broker %d does not respond, and may have a copy", id))
+	}
+	return clauses
 }
 
 func newSetAsideDelete(c *cli) *cobra.Command {
@@ -113,7 +123,8 @@ func newSetAsideDelete(c *cli) *cobra.Command {
 		Use:   "delete NAME...",
 		Short: "Delete records that were set aside",
 		Long: `Delete records that were set aside, on every broker that has them under that name. This cannot
-be undone, so export them first.`,
+be undone, so export them first. If a broker does not respond, the command deletes the other
+copies and fails, unless --broker selects another one.`,
 		Example: "  moldau cluster set-aside delete orders-0.5f1c…-stray",
 		Args:    argsBetween(1, math.MaxInt),
 		RunE: func(cmd *cobra.Command, names []string) error {
@@ -133,15 +144,22 @@ be undone, so export them first.`,
 	return cmd
 }
 
-func (c *cli) deleteSetAside(ctx context.Context, cl *client, logs []wire.SetAside) error {
+// deleteSetAside deletes the copies that were found. It fails afterwards if there may be others.
+func (c *cli) deleteSetAside(ctx context.Context, cl *client, found admin.SetAsideList) error {
 	deleted := []wire.SetAside{}
 	var errs []error
-	for _, s := range logs {
+	for _, s := range found.Logs {
 		if err := cl.admin.DeleteSetAside(ctx, s); err != nil {
 			errs = append(errs, err)
 			continue
 		}
 		deleted = append(deleted, s)
+	}
+	if len(found.Unasked) > 0 {
+		errs = append(errs, &admin.Error{
+			Message: strings.Join(describeUnasked(found), "; "),
+			Hint:    "once all brokers respond, see what is left with: moldau cluster set-aside list",
+		})
 	}
 	err := c.print(deleted, func(w io.Writer) {
 		for _, s := range deleted {

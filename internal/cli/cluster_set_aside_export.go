@@ -42,7 +42,7 @@ is given. The exit code is 1 if a part of the files is damaged; the rest is stil
 			if err != nil {
 				return err
 			}
-			return c.exportSetAside(cmd.Context(), cl, found[0], uncommitted)
+			return c.exportSetAside(cmd.Context(), cl, found.Logs[0], uncommitted)
 		},
 	}
 	cmd.Flags().Int32Var(&broker, "broker", anyBroker, "read the copy of the broker with this ID; -1 for any")

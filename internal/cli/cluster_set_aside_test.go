@@ -11,6 +11,7 @@ import (
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/testkit/cluster"
 )
 
 // writeUnknownLog writes a log with a plain record and a committed, an aborted and an open transaction.
@@ -117,4 +118,34 @@ func TestDamagedAbortMarkerDoesNotExportItsTransaction(t *testing.T) {
 	if r.code != exitFailed || strings.Contains(r.stdout, "aborted") || !strings.Contains(r.stdout, "committed") {
 		t.Errorf("export: %+v", r)
 	}
+}
+
+func TestSetAsideDeletionReportsBrokersThatDoNotRespond(t *testing.T) {
+	dir := t.TempDir()
+	_, stop := startBrokerInDir(t, dir)
+	stop()
+	writeUnknownLog(t, filepath.Join(dir, "orders-0"))
+	writeUnknownLog(t, filepath.Join(dir, "orders-1"))
+	bootstrap := cluster.StartBroker(t, cluster.BrokerOptions(t, dir)).Info().Bootstrap
+	second := cluster.StartBroker(t, cluster.BrokerOptions(t, t.TempDir(), "node.id=2", "process.roles=broker",
+		"controller.quorum.bootstrap.servers="+bootstrap))
+	awaitBrokers(t, bootstrap, 2)
+	cluster.StopBroker(t, second)
+	s := newShell(t, "MOLDAU_BOOTSTRAP="+bootstrap)
+	var list admin.SetAsideList
+	err := json.Unmarshal([]byte(s.mustRun("", "cluster", "set-aside", "list", "-o", "json")), &list)
+	if err != nil || len(list.Logs) != 2 {
+		t.Fatalf("list: %+v, %v", list, err)
+	}
+
+	r := s.run("", "cluster", "set-aside", "delete", list.Logs[0].Name)
+	isReported := r.code == exitFailed && strings.Contains(r.stderr, "broker 2 does not respond")
+	if !isReported || !strings.Contains(r.stdout, "on broker 1") {
+		t.Errorf("deleting on all brokers: %+v", r)
+	}
+	r = s.run("", "cluster", "set-aside", "delete", list.Logs[1].Name, "--broker", "2")
+	if r.code != exitFailed || !strings.Contains(r.stderr, "broker 2 does not respond") {
+		t.Errorf("deleting on the stopped broker: %+v", r)
+	}
+	s.mustRun("", "cluster", "set-aside", "delete", list.Logs[1].Name, "--broker", "1")
 }
