@@ -269,6 +269,11 @@ func (l *Log) truncateDerivedState(s *segment) error {
 	if err := l.loadProducers(new(scanner), segs, s.base, s.next, nil /* resume */, ignoreNote); err != nil {
 		return err
 	}
+	// A corrupt batch may belong to one of the transactions, which then stay open.
+	err := l.producers.endCompactedTxns(l.view.Load(), l.FirstDirty())
+	if err != nil && !errors.Is(err, ErrCorrupt) {
+		return err
+	}
 	return l.syncTruncation(s.next)
 }
 
