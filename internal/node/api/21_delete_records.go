@@ -9,7 +9,7 @@ package api
 // The request is rejected for internal topics and for compacted topics whose cleanup.policy does
 // not include delete.
 // The log start offset of a tiered topic is committed to the metadata, and the objects below it are
-// deleted in the background.
+// deleted in the background. A new leader first checks that no other cluster has taken them over.
 // Differs from Apache: The new log start offsets are durable before the response is sent, not up to
 // a minute later.
 
@@ -58,7 +58,7 @@ func deleteRecords(h *Handlers, c *server.Call, req *kmsg.DeleteRecordsRequest) 
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
-	h.commitDeletions(c, tiered)
+	h.commitDeletions(c, tiered, deadline)
 	// The new log start offsets become durable here. Nothing is written if none has changed. The
 	// result has the error of each log directory.
 	checkpointErrors := h.Logs.CheckpointLogStarts()
@@ -133,14 +133,15 @@ type tieredDeletions struct {
 	results []*kmsg.DeleteRecordsResponseTopicPartition
 }
 
-// commitDeletions commits the changes and records those that failed. The controller's timeout limits
-// the wait.
-func (h *Handlers) commitDeletions(c *server.Call, d tieredDeletions) {
+// commitDeletions commits the changes and records those that failed. The deadline limits the wait
+// for the remote store, and the controller's timeout that for the commit.
+func (h *Handlers) commitDeletions(c *server.Call, d tieredDeletions, deadline time.Time) {
 	if len(d.changes) == 0 {
 		return
 	}
 	c.PrepareToBlock() // sends the connection's buffered responses before the wait
 	// h.Tier manages tiered storage. It has the controller commit the changes.
+	h.Tier.AwaitManifestChecks(d.changes, deadline)
 	for i, code := range h.Tier.DeleteRecords(d.changes) {
 		if code != errcode.None {
 			d.results[i].ErrorCode = int16(code)

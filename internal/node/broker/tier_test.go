@@ -488,6 +488,51 @@ func TestTierOwnershipGuard(t *testing.T) {
 	})
 }
 
+// Each new log start offset raises the version of the remote log, which could hide the manifest of
+// another cluster. DeleteRecords therefore waits until a new leader has listed the manifests.
+func TestTierDeleteRecordsWaitsForTheManifests(t *testing.T) {
+	for _, isForeign := range []bool{false, true} {
+		withTieredCluster(t, 1, nil, func(c *tieredCluster) {
+			c.createTiered()
+			c.fill(3)
+			c.awaitTiered()
+			c.awaitAudit()
+			m := newestManifest(c.bucket, c.keys())
+			log := c.remoteLog()
+			prefix := c.keys().ManifestsPrefix()
+			c.stop(1)
+			if isForeign {
+				m.Version++
+				_, err := remote.WriteManifest(c.context(), c.bucket, &m.ManifestHeader, log, 1)
+				if err != nil {
+					c.t.Fatal(err)
+				}
+			}
+			listed := make(chan struct{})
+			c.setHook(func(op memstore.Op) error {
+				if op.Kind == "list" && op.Key == prefix {
+					<-listed
+				}
+				return nil
+			})
+			c.start(1)
+			c.awaitBrokers(1)
+			c.expectLog(0)
+			time.AfterFunc(3*time.Second, func() { close(listed) })
+			_, err := c.deleteRecords(2)
+			<-listed
+			if (err != nil) != isForeign {
+				c.t.Fatalf("with a foreign manifest: %t, DeleteRecords has returned %v", isForeign, err)
+			}
+			if isForeign {
+				c.expectLog(0)
+			} else {
+				c.expectLog(2)
+			}
+		})
+	}
+}
+
 // A broker with a mistyped prefix or an unmounted volume finds an empty store, and must not continue
 // the remote log there.
 func TestTierDoesNotUploadToAStoreWithoutTheLog(t *testing.T) {

@@ -297,9 +297,9 @@ func (m *Manager) runPass() {
 			continue
 		}
 		isTimeConfirmed := m.Env.ClusterClock().Confirms(now) // by the clock of another node
-		// mayExpire holds retention back until the manifests show that no other cluster has taken
-		// over.
-		if start := log.RetentionStart(now, isTimeConfirmed); start > log.Start && m.mayExpire(l) {
+		// mayRaiseStart holds retention back until the manifests show that no other cluster has
+		// taken over.
+		if start := log.RetentionStart(now, isTimeConfirmed); start > log.Start && m.mayRaiseStart(l) {
 			expired = append(expired, l.change(start))
 		}
 		m.warnAboutFutureTimestamp(l, &log, now)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/tier"
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/store/remote"
 )
@@ -13,18 +14,22 @@ import (
 // changesPerCommit limits the size of a request to the controller.
 const changesPerCommit = 1000
 
-// mayExpire reports whether retention.ms and retention.bytes may raise the log start offset.
+// manifestCheckPollInterval is how often a waiting DeleteRecords request looks for the result of the
+// first check of the manifests.
+const manifestCheckPollInterval = 20 * time.Millisecond
+
+// mayRaiseStart reports whether retention and DeleteRecords may raise the log start offset.
 //
 // A manifest lists a partition's objects in the store, and carries the version that the remote log
 // had in the metadata. A manifest with a higher version than this cluster has reached is foreign:
 // another cluster has taken the objects over. Each new log start offset raises this cluster's
-// version, and so could hide such a manifest from the next leader. Retention therefore waits until
-// the manifests have been checked, which mayExpire schedules, unless the store is down: the disks
-// would then fill with expired records.
+// version, and so could hide such a manifest from the next leader. Both therefore wait until
+// the manifests have been checked, which mayRaiseStart schedules, unless the store is down: the
+// disks would then fill with expired records.
 //
 // A read-only topic, whose objects this cluster does not own, writes no manifests and deletes no
 // objects. Its retention affects nobody else.
-func (m *Manager) mayExpire(l *leadership) bool {
+func (m *Manager) mayRaiseStart(l *leadership) bool {
 	if m.isReadOnly(l.id.Topic) {
 		return true
 	}
@@ -69,19 +74,49 @@ func (m *Manager) commitRetention(changes []metadata.RemoteLogChange) {
 	}
 }
 
+// AwaitManifestChecks waits until DeleteRecords can decide about each of the changes, or until the
+// deadline. Only a new leader has to wait, for its first look at a partition's manifests.
+func (m *Manager) AwaitManifestChecks(changes []metadata.RemoteLogChange, deadline time.Time) {
+	for {
+		isWaiting := false
+		for _, c := range changes { // all of them, because that schedules their checks
+			if m.admitDeletion(c) == errcode.RequestTimedOut {
+				isWaiting = true
+			}
+		}
+		if !isWaiting || !m.Env.Clock.Now().Before(deadline) {
+			return
+		}
+		if env.Sleep(m.ctx, m.Env.Clock, manifestCheckPollInterval) != nil {
+			return
+		}
+	}
+}
+
+// admitDeletion returns the code with which DeleteRecords rejects a change, or None.
+func (m *Manager) admitDeletion(c metadata.RemoteLogChange) errcode.Code {
+	l := m.leadershipOf(remote.Partition{Topic: c.Topic, Index: c.Partition})
+	switch {
+	case l == nil || l.epoch != c.LeaderEpoch: // the leadership has ended, or Observe has yet to begin it
+		return errcode.NotLeaderOrFollower
+	case m.mayRaiseStart(l):
+		return errcode.None
+	case l.ownership() == foreign:
+		return errcode.KafkaStorageError
+	}
+	return errcode.RequestTimedOut
+}
+
 // DeleteRecords commits new log start offsets for partitions that this broker leads, and returns a
-// code for each change. It is REQUEST_TIMED_OUT if the outcome is unknown, and KAFKA_STORAGE_ERROR
-// if another cluster has taken over the partition's objects. The objects are deleted in the
-// background, unless the topic is read-only. Unlike retention, this explicit request is not held
-// back while the manifests are unchecked.
+// code for each change. It is REQUEST_TIMED_OUT if the outcome is unknown or the manifests are not
+// checked yet, and KAFKA_STORAGE_ERROR if another cluster has taken over the partition's objects.
+// The objects are deleted in the background, unless the topic is read-only.
 func (m *Manager) DeleteRecords(changes []metadata.RemoteLogChange) []errcode.Code {
 	codes := make([]errcode.Code, len(changes))
 	var allowed []int // indexes into changes
 	for i, c := range changes {
-		l := m.leadershipOf(remote.Partition{Topic: c.Topic, Index: c.Partition})
-		if l != nil && l.ownership() == foreign && !m.isReadOnly(c.Topic) {
-			codes[i] = errcode.KafkaStorageError
-		} else {
+		codes[i] = m.admitDeletion(c)
+		if codes[i] == errcode.None {
 			allowed = append(allowed, i)
 		}
 	}
