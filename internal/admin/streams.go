@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
+	"maps"
 	"strings"
 	"time"
 
@@ -21,6 +21,8 @@ type Application struct {
 	topics   kadm.TopicDetails // internal topics: repartition topics and changelogs
 	Topology Topology          // as reported by the members; may be partial or empty
 	tasks    map[string]int    // topic to ID of the sub-topology that reads it or uses it as a changelog
+
+	claims map[string]topicClaim // for each topic that is named like an internal one
 }
 
 // Assignor names that identify the library of an application.
@@ -51,18 +53,22 @@ func topicKind(name, topic string) string {
 // the group is a plain consumer group. A missing group is not an error as long as internal topics
 // exist.
 func (cl *Client) LoadApplication(ctx context.Context, name string, now time.Time) (*Application, error) {
-	topics, err := cl.listInternalTopics(ctx, name)
+	topics, err := cl.listAllTopics(ctx)
 	if err != nil {
-		return nil, err
+		return nil, Translate(err)
 	}
-	a := &Application{topics: topics, tasks: make(map[string]int)}
+	maps.DeleteFunc(topics, func(topic string, _ kadm.TopicDetail) bool { return topicKind(name, topic) == "input" })
+	a := &Application{tasks: make(map[string]int)}
 	// This describes the members, and the lag of the partitions with a member or a committed
 	// offset.
-	if a.Group, err = cl.describeGroupAndLag(ctx, name, now); err != nil {
-		if len(topics) == 0 || !errors.Is(err, kerr.GroupIDNotFound) {
-			return nil, err
-		}
+	group, groupErr := cl.describeGroupAndLag(ctx, name, now)
+	switch {
+	case groupErr == nil:
+		a.Group = group
+	case len(topics) > 0 && errors.Is(groupErr, kerr.GroupIDNotFound):
 		a.Group = GroupDescription{Name: name, State: "Dead"}
+	default:
+		return nil, groupErr
 	}
 	// libraryOf is "" for an assignor that no stream processing library uses.
 	if p := a.Group.Protocol; p != "" && libraryOf(a.Group.Type, p) == "" {
@@ -71,34 +77,16 @@ func (cl *Client) LoadApplication(ctx context.Context, name string, now time.Tim
 			Hint:    "moldau group describe " + name,
 		}
 	}
-	if err := cl.measureUncommittedLag(ctx, a, now); err != nil {
+	if err := cl.loadTopology(ctx, a); err != nil {
 		return nil, err
 	}
-	return a, cl.loadTopology(ctx, a)
-}
-
-// listInternalTopics returns an application's internal topics. Only their names tell. It excludes
-// those that also fit another existing group, of any type, whose ID starts with name and a dash. It
-// cannot exclude those of such an application whose group has expired.
-func (cl *Client) listInternalTopics(ctx context.Context, name string) (kadm.TopicDetails, error) {
-	all, err := cl.listAllTopics(ctx)
-	if err != nil {
-		return nil, Translate(err)
+	if err := cl.claimTopics(ctx, a, topics); err != nil {
+		return nil, err
 	}
-	groups, err := cl.ListGroups(ctx, nil /* states */, nil /* types */)
-	if err != nil {
-		return nil, Translate(err)
+	if groupErr != nil && len(a.topics) == 0 { // the topics are those of other groups
+		return nil, groupErr
 	}
-	internal := make(kadm.TopicDetails)
-	for topic, d := range all {
-		ownedByOther := slices.ContainsFunc(groups, func(g GroupSummary) bool {
-			return strings.HasPrefix(g.Name, name+"-") && topicKind(g.Name, topic) != "input"
-		})
-		if topicKind(name, topic) != "input" && !ownedByOther {
-			internal[topic] = d
-		}
-	}
-	return internal, nil
+	return a, cl.measureUncommittedLag(ctx, a, now)
 }
 
 // taskID returns the ID of the task that owns a partition, such as "1_0", or "" if it is unknown.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -20,6 +19,7 @@ type ResetOptions struct {
 	To     Position // the new position in the input topics
 	Inputs []string // if empty, all input topics with committed offsets
 	Keep   []string // topics to keep although their names match the internal topics
+	Delete []string // topics to delete although nothing proves that they are the application's
 	DryRun bool     // compute the result without changing anything
 	Force  bool     // remove the group's members instead of failing if it has any
 }
@@ -29,15 +29,20 @@ type ResetResult struct {
 	Members []string       `json:"removedMembers,omitempty"`
 	Offsets []OffsetChange `json:"offsets"` // input topics only
 	Topics  []string       `json:"deletedTopics"`
+	Kept    []KeptTopic    `json:"keptTopics,omitempty"`
+}
+
+// KeptTopic is a topic that a reset has left alone because its name also fits another group.
+type KeptTopic struct {
+	Topic string `json:"topic"`
+	Group string `json:"group"`
 }
 
 // ResetApplication commits the new input offsets and then deletes the internal topics. With
 // this order, a retry after an interruption finds the same input topics.
 func (cl *Client) ResetApplication(ctx context.Context, a *Application, o ResetOptions) (ResetResult, error) {
 	name := a.Group.Name
-	// a.topics are the application's changelogs and repartition topics.
-	result := ResetResult{Offsets: []OffsetChange{}, Topics: append([]string{}, slices.Sorted(maps.Keys(a.topics))...)}
-	result.Topics = slices.DeleteFunc(result.Topics, func(t string) bool { return slices.Contains(o.Keep, t) })
+	result := ResetResult{Offsets: []OffsetChange{}}
 	for _, m := range a.Group.Members {
 		result.Members = append(result.Members, m.ID)
 	}
@@ -48,7 +53,13 @@ func (cl *Client) ResetApplication(ctx context.Context, a *Application, o ResetO
 			Hint: "stop all instances, and use --force to remove killed ones before their sessions time out; " +
 				"list members with: moldau streams describe " + name,
 		}
-	} else if n > 0 && !o.DryRun {
+	}
+	var err error
+	result.Topics, result.Kept, err = a.selectTopics(o)
+	if err != nil {
+		return result, err
+	}
+	if len(a.Group.Members) > 0 && !o.DryRun {
 		if err := cl.removeMembers(ctx, a.Group); err != nil {
 			return result, err
 		}
@@ -57,8 +68,8 @@ func (cl *Client) ResetApplication(ctx context.Context, a *Application, o ResetO
 	inputs := o.Inputs
 	for _, p := range a.Group.Partitions {
 		// A topic in Keep may be a real repartition topic, so its offsets change only if Inputs
-		// names it.
-		if p.Offset == nil || topicKind(name, p.Topic) != "input" {
+		// names it. A changelog with committed offsets is an input from another application.
+		if p.Offset == nil || topicKind(name, p.Topic) == "repartition" || slices.Contains(result.Topics, p.Topic) {
 			continue
 		}
 		if before[p.Topic] == nil && len(o.Inputs) == 0 {

@@ -20,6 +20,10 @@ func newStreamsReset(c *cli) *cobra.Command {
 internal topics, including all state store changelogs. Output topics are not changed.
 The application must be stopped.
 
+A name such as app-v2-counts-changelog fits both the applications app and app-v2. Such a
+topic is deleted if the application's group refers to it, and kept if it fits an existing
+group with a longer ID. Otherwise nothing is reset until --delete or --keep names it.
+
 --to selects a position in each partition: start, end, an offset (42), a distance
 from the end (-10) or from the start (+10), or the first record at or after a time
 (@2026-01-01T15:04:05Z, @-1h).
@@ -64,12 +68,14 @@ KafkaStreams.cleanUp() or delete state.dir.`,
 		"input topics to reset (default: all input topics with committed offsets)")
 	f.StringSliceVar(&o.Keep, "keep", nil,
 		"topics to keep even though their names match the application's internal topics")
+	f.StringSliceVar(&o.Delete, "delete", nil,
+		"internal topics to delete even though their names also fit another application")
 	f.BoolVar(&o.Force, "force", false, "remove group members instead of waiting for their sessions to time out")
 	f.BoolVar(&o.DryRun, "dry-run", false, "show what would be reset without changing anything")
 	return cmd
 }
 
-// writeResetResult lists the new input offsets, the removed members and the deleted internal
+// writeResetResult lists the new input offsets, the removed members, and the deleted and kept
 // topics.
 func writeResetResult(w io.Writer, r admin.ResetResult, dryRun bool) {
 	if len(r.Offsets) > 0 {
@@ -91,6 +97,9 @@ func writeResetResult(w io.Writer, r admin.ResetResult, dryRun bool) {
 	}
 	for _, t := range r.Topics {
 		fmt.Fprintf(w, "%s %sdeleted\n", t, would)
+	}
+	for _, t := range r.Kept {
+		fmt.Fprintf(w, "%s %skept, because its name also fits the group %s\n", t.Topic, would, printable(t.Group))
 	}
 	if dryRun {
 		fmt.Fprintln(w, "\ndry run: nothing was changed")

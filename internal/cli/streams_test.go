@@ -122,7 +122,7 @@ func TestStreamsApplicationLifecycle(t *testing.T) {
 		t.Errorf("want one warning about the unused topic, got:\n%s", logged)
 	}
 
-	got := s.mustRun("", "streams", "reset", name, "--force", "--dry-run")
+	got := s.mustRun("", "streams", "reset", name, "--force", "--dry-run", "--delete", kept)
 	if !strings.Contains(got, "would be removed") || !strings.Contains(got, "nothing was changed") ||
 		len(lag().Changelogs) != 3 {
 		t.Errorf("dry run:\n%s", got)
@@ -137,7 +137,7 @@ func TestStreamsApplicationLifecycle(t *testing.T) {
 			t.Fatal("the application did not restart")
 		}
 	}
-	if r := s.run("", "streams", "reset", name, "--force"); r.code != exitFailed ||
+	if r := s.run("", "streams", "reset", name, "--force", "--keep", kept); r.code != exitFailed ||
 		!strings.Contains(r.stderr, "rejoined") {
 		t.Errorf("forced reset while running: %d %s%s", r.code, r.stdout, r.stderr)
 	}

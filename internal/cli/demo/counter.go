@@ -14,8 +14,10 @@ import (
 )
 
 const (
-	applicationID = "pageviews-counter"
-	countsTopic   = "pageviews-counts"
+	applicationID  = "pageviews-counter"
+	storeName      = "views"
+	changelogTopic = applicationID + "-" + storeName + "-changelog"
+	countsTopic    = "pageviews-counts"
 )
 
 // CountViews writes the view count of each page to countsTopic. Its state store is in memory and is
@@ -24,7 +26,7 @@ func CountViews(ctx context.Context, brokers []string) error {
 	b := streams.NewBuilder()
 	// Topic holds the lines of the access log, keyed by page.
 	views := streams.Source(b, Topic, serde.String, serde.String)
-	views.GroupByKey().Count(streams.Materialized("views")).ToStream().To(countsTopic)
+	views.GroupByKey().Count(streams.Materialized(storeName)).ToStream().To(countsTopic)
 	topology, err := b.Build()
 	if err != nil {
 		return err

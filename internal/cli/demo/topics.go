@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -27,7 +26,7 @@ func recreateTopics(ctx context.Context, client *kgo.Client) (topicID [16]byte, 
 	}
 	var old []string
 	for _, name := range topics.Names() {
-		if name == Topic || name == countsTopic || strings.HasPrefix(name, applicationID+"-") {
+		if name == Topic || name == countsTopic || name == changelogTopic {
 			old = append(old, name)
 		}
 	}

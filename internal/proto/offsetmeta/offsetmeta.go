@@ -11,6 +11,8 @@ package offsetmeta
 import (
 	"encoding/base64"
 	"encoding/binary"
+	"fmt"
+	"hash/crc32"
 	"math"
 	"strings"
 )
@@ -75,6 +77,29 @@ func firstEntry(b []byte) (name string, size int64, ok bool) {
 
 // IsValid reports whether metadata has this format. Most tools that set offsets leave it empty.
 func IsValid(metadata string) bool { return Decode(metadata) != nil }
+
+// HashStore returns the text that stands for a state store in the names of its checkpoint entries.
+func HashStore(store string) string { return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(store))) }
+
+// HasStore reports whether metadata has a checkpoint of the changelog of a state store.
+func HasStore(metadata, store string) bool {
+	b := Decode(metadata)
+	if len(b) < headerBytes+countBytes {
+		return false
+	}
+	prefix := CheckpointPrefix + HashStore(store)
+	for rest := b[headerBytes+countBytes:]; ; {
+		name, size, ok := firstEntry(rest)
+		if !ok {
+			return false
+		}
+		original, _ := BeforeAccept(name)
+		if strings.HasPrefix(original, prefix) {
+			return true
+		}
+		rest = rest[size:]
+	}
+}
 
 // acceptedPrefix replaces CheckpointPrefix in the entries of an accepted checkpoint.
 const acceptedPrefix = CheckpointPrefix + "!"

@@ -24,3 +24,23 @@ func IsInternal(application, topic string) bool {
 	suffix, ok := strings.CutPrefix(topic, application)
 	return ok && internalSuffix.MatchString(suffix)
 }
+
+// generatedName matches the start of a name that a library has generated for an operator, after the
+// application ID. Such a name is assumed to follow the whole ID, and to be no part of any ID.
+var generatedName = regexp.MustCompile(`^-(KSTREAM|KTABLE|COGROUPKSTREAM)-[A-Z-]+-\d{10}-`)
+
+// FitsOnly reports whether topic is named like an internal topic of application, and of no other.
+func FitsOnly(application, topic string) bool {
+	if !IsInternal(application, topic) {
+		return false
+	}
+	if generatedName.MatchString(topic[len(application):]) {
+		return true
+	}
+	for end := 1; end < len(topic); end++ {
+		if end != len(application) && IsInternal(topic[:end], topic) {
+			return false
+		}
+	}
+	return true
+}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"hash/crc32"
 	"strconv"
 	"strings"
 
@@ -79,7 +78,7 @@ func (c checkpoint) compare(other checkpoint) int {
 }
 
 func (s *Spec) entryPrefixes() (ofEnd, ofStart, ofTopic string) {
-	name := fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(s.Name)))
+	name := offsetmeta.HashStore(s.Name)
 	return EntryPrefix + name, EntryPrefix + "~" + name, offsetmeta.ChangelogTopicPrefix + name
 }
 

@@ -12,6 +12,10 @@ import (
 
 const changelogSuffix = "-changelog"
 
+// deletionAdvice has a reservation because the group of a stopped application expires. Its topics
+// then look like those of an application whose ID is a prefix of its own.
+const deletionAdvice = "otherwise it can be deleted, unless it belongs to an application with a similar ID"
+
 // logUnusedTopics warns about internal topics that the topology no longer uses. These can reveal a
 // renamed store, which starts empty. The check is advisory and is not retried.
 func (i *Instance) logUnusedTopics(ctx context.Context) {
@@ -24,10 +28,10 @@ func (i *Instance) logUnusedTopics(ctx context.Context) {
 	}
 	for _, topic := range topics {
 		hint := errors.New("if the topology has changed, its remaining records will not be processed; " +
-			"otherwise it can be deleted")
+			deletionAdvice)
 		if store, ok := strings.CutSuffix(strings.TrimPrefix(topic, i.config.Application+"-"), changelogSuffix); ok {
-			hint = fmt.Errorf("if the topology has changed, use streams.Materialized(%q) to keep its state; "+
-				"otherwise it can be deleted", store)
+			hint = fmt.Errorf("if the topology has changed, use streams.Materialized(%q) to keep its state; %s",
+				store, deletionAdvice)
 		}
 		i.log("internal topic is no longer used", hint, "topic", topic)
 	}
