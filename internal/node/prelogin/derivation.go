@@ -6,28 +6,25 @@ import (
 	"sync/atomic"
 )
 
-// Secret is what a client presents in a login.
-type Secret struct{ User, Password string }
-
-// Derive calls derive, which derives a key from secret, in the turn of origin, the client's
-// listener and address: only a few derivations run at once, and the waiting origins take turns. It
-// returns the error of ctx if that ends first.
-//
-// Secrets that were right the last time have turns of their own, so guesses from the same address
-// or for the same user cannot delay them. Those turns rotate among the users, so neither can a user
-// who logs in over and over. Such a secret is still verified in full. The price is that, while the
-// other turns are congested, a prompt answer tells a guesser that it is right. A nil Limiter limits
+// Derive calls derive, which derives a key from the password that a client presents for user, in the
+// turn of origin, the client's listener and address: only a few derivations run at once, and the
+// waiting origins take turns. It returns the error of ctx if that ends first. A nil Limiter limits
 // nothing, and calls derive at once.
-func (l *Limiter) Derive(ctx context.Context, origin Origin, secret Secret, derive func()) error {
+//
+// A user who has logged in from origin before has turns of their own for it, so guesses from other
+// addresses or for other users cannot delay them. The password must not influence the wait. If it
+// did, a guesser could tell a wrong one by the lack of a prompt answer, and give up before the guess
+// has cost a derivation or counted as a failure.
+func (l *Limiter) Derive(ctx context.Context, origin Origin, user string, derive func()) error {
 	if l == nil {
 		derive()
 		return nil
 	}
 	turns := l.derivations  // a semaphore that serves the waiting owners in rotation
 	owner := origin.Owner() // the listener with the IP address or the IPv6 subnet
-	if l.accepted.has(secret) {
+	if client := clientName(origin, user); l.known.has(client) {
 		turns = l.knownDerivations
-		owner = secret.User
+		owner = client
 	}
 	if err := turns.Acquire(ctx, owner); err != nil {
 		return err
@@ -37,34 +34,34 @@ func (l *Limiter) Derive(ctx context.Context, origin Origin, secret Secret, deri
 	return nil
 }
 
-// RecordVerdict tells Derive whether secret has turned out to be right.
-func (l *Limiter) RecordVerdict(secret Secret, isRight bool) {
+// RecordLogin tells Derive that user has presented the right password from origin. A later failure
+// does not undo that, or a guesser could take away the user's turns.
+func (l *Limiter) RecordLogin(origin Origin, user string) {
 	if l == nil {
 		return
 	}
-	slot, mark := l.accepted.locate(secret)
-	if isRight {
-		slot.Store(mark)
-	} else {
-		slot.CompareAndSwap(mark, 0)
-	}
+	slot, mark := l.known.locate(clientName(origin, user))
+	slot.Store(mark)
 }
 
-// acceptedSecrets remembers a short hash of the last right password of each user. It only orders work
-// and never admits anybody, so a collision is harmless.
-type acceptedSecrets struct {
+// clientName identifies a user at an origin.
+func clientName(origin Origin, user string) string { return origin.Owner() + " " + user }
+
+// knownClients remembers a short hash of each client name that has logged in. It only orders work and
+// never admits anybody, so a collision is harmless.
+type knownClients struct {
 	seed  maphash.Seed
-	slots [1 << 14]atomic.Uint32
+	slots [1 << 16]atomic.Uint32
 }
 
-// locate returns the user's slot, and the nonzero value that stands for secret in it. A slot
-// without a password holds 0.
-func (a *acceptedSecrets) locate(secret Secret) (slot *atomic.Uint32, mark uint32) {
-	index := maphash.String(a.seed, secret.User) % uint64(len(a.slots))
-	return &a.slots[index], uint32(maphash.Comparable(a.seed, secret)) | 1
+// locate returns the client's slot, and the nonzero value that stands for the client in it. An unused
+// slot holds 0.
+func (k *knownClients) locate(client string) (slot *atomic.Uint32, mark uint32) {
+	hash := maphash.String(k.seed, client)
+	return &k.slots[hash%uint64(len(k.slots))], uint32(hash>>32) | 1
 }
 
-func (a *acceptedSecrets) has(secret Secret) bool {
-	slot, mark := a.locate(secret)
+func (k *knownClients) has(client string) bool {
+	slot, mark := k.locate(client)
 	return slot.Load() == mark
 }

@@ -83,11 +83,11 @@ type Limiter struct {
 	// These semaphores limit the concurrent TLS handshakes and key derivations. They serve the
 	// waiting owners (see Origin.Owner) in rotation.
 	handshakes, derivations *fair.Turns
-	// knownDerivations replaces derivations for the passwords in accepted, so that guesses cannot
-	// delay them. It rotates among the users.
+	// knownDerivations replaces derivations for the clients in known, so that guesses cannot delay
+	// them. It rotates among those clients.
 	knownDerivations *fair.Turns
-	accepted         acceptedSecrets // hashes of the passwords that were right the last time
-	failures         *rate.Limiter   // failed logins beyond its rate are reported late
+	known            knownClients  // the users who have logged in, each with the origin
+	failures         *rate.Limiter // failed logins beyond its rate are reported late
 
 	evicted, delayed atomic.Int64
 
@@ -110,7 +110,7 @@ func New(e env.Env, room func() int) *Limiter {
 		knownDerivations: fair.NewTurns(turns),
 		failures:         rate.NewLimiter(failuresPerSecond, failureBurst),
 	}
-	l.accepted.seed = maphash.MakeSeed()
+	l.known.seed = maphash.MakeSeed()
 	l.mu.limits = Limits{Total: math.MaxInt, Of: func(Origin) int { return math.MaxInt }}
 	return l
 }

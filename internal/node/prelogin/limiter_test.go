@@ -147,34 +147,33 @@ func TestFrequentFailuresAreDelayed(t *testing.T) {
 	})
 }
 
-func TestGuessesDoNotDelayAKnownPassword(t *testing.T) {
+func TestGuessesDoNotDelayAKnownClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := start(t, 10)
 		origin := Origin{Host: "192.0.2.1"}
-		right := Secret{"alice", "right"}
-		l.RecordVerdict(right, true)
+		foreign := Origin{Host: "192.0.2.2"}
+		l.RecordLogin(origin, "alice")
 		var guesses sync.WaitGroup
 		defer guesses.Wait()
+		derive := func() { time.Sleep(time.Second) }
 		for i := range 100 * runtime.GOMAXPROCS(0) {
-			guess := Secret{"alice", fmt.Sprint(i)}
-			l.RecordVerdict(guess, false)
-			guesses.Go(func() { _ = l.Derive(t.Context(), origin, guess, func() { time.Sleep(time.Second) }) })
+			guesses.Go(func() { _ = l.Derive(t.Context(), origin, fmt.Sprint("user", i), derive) })
+			guesses.Go(func() { _ = l.Derive(t.Context(), foreign, "alice", derive) })
 		}
 		synctest.Wait()
-		waitOf := func(origin Origin, secret Secret) time.Duration {
+		waitOf := func(origin Origin, user string) time.Duration {
 			begun := time.Now()
-			_ = l.Derive(t.Context(), origin, secret, func() {})
+			_ = l.Derive(t.Context(), origin, user, func() {})
 			return time.Since(begun)
 		}
-		if wait := waitOf(origin, right); wait != 0 {
-			t.Errorf("a known password waited for %v", wait)
+		if wait := waitOf(origin, "alice"); wait != 0 {
+			t.Errorf("a known client waited for %v", wait)
 		}
-		if wait := waitOf(Origin{Host: "192.0.2.2"}, Secret{"bob", "new"}); wait == 0 || wait > 2*time.Second {
-			t.Errorf("a new password from another address waited for %v", wait)
+		if wait := waitOf(Origin{Host: "192.0.2.3"}, "bob"); wait == 0 || wait > 3*time.Second {
+			t.Errorf("a new user from another address waited for %v", wait)
 		}
-		l.RecordVerdict(right, false)
-		if wait := waitOf(origin, right); wait < time.Minute {
-			t.Errorf("a revoked password waited for only %v", wait)
+		if wait := waitOf(foreign, "alice"); wait < time.Minute {
+			t.Errorf("a known user from the address of the guesses waited for only %v", wait)
 		}
 	})
 }
@@ -183,9 +182,7 @@ func TestRepeatedLoginsDoNotDelayOtherUsers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := start(t, 10)
 		origin := Origin{Host: "192.0.2.1"}
-		busy := Secret{"mallory", "right"}
-		known := Secret{"alice", "right"}
-		l.RecordVerdict(busy, true)
+		l.RecordLogin(origin, "mallory")
 		var started atomic.Int64
 		derive := func() {
 			started.Add(1)
@@ -195,18 +192,18 @@ func TestRepeatedLoginsDoNotDelayOtherUsers(t *testing.T) {
 		defer logins.Wait()
 		cpus := runtime.GOMAXPROCS(0)
 		for range 100 * cpus {
-			logins.Go(func() { _ = l.Derive(t.Context(), origin, busy, derive) })
+			logins.Go(func() { _ = l.Derive(t.Context(), origin, "mallory", derive) })
 		}
 		synctest.Wait()
 		if n := int(started.Load()); n != (cpus+1)/2 {
 			t.Errorf("one user runs %d derivations on %d CPUs", n, cpus)
 		}
-		l.RecordVerdict(known, true)
-		for secret, waitMax := range map[Secret]time.Duration{known: 2 * time.Second, {"bob", "new"}: 0} {
+		l.RecordLogin(origin, "alice")
+		for user, waitMax := range map[string]time.Duration{"alice": 2 * time.Second, "bob": 0} {
 			begun := time.Now()
-			_ = l.Derive(t.Context(), origin, secret, func() {})
+			_ = l.Derive(t.Context(), origin, user, func() {})
 			if wait := time.Since(begun); wait > waitMax {
-				t.Errorf("%s waited for %v", secret.User, wait)
+				t.Errorf("%s waited for %v", user, wait)
 			}
 		}
 	})

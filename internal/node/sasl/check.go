@@ -36,7 +36,7 @@ func (a *Authenticator) check(ctx context.Context, origin prelogin.Origin, c sas
 	switch {
 	case errors.Is(err, errNotReady): // the cluster metadata is not loaded yet
 		return stepResult{}, err
-	case err != nil && ctx.Err() != nil:
+	case err != nil && ctx.Err() != nil && !errors.Is(err, errBadCredentials): // there was no verdict
 		return stepResult{}, ctx.Err()
 	case err != nil:
 		a.Failures.Add(1)
@@ -105,9 +105,9 @@ func (a *Authenticator) converse(ctx context.Context, origin prelogin.Origin, c 
 	}
 
 	// Only SCRAM has a second step, for which the client derives a key. Derive limits how many
-	// derivations run at once, and favors the secrets that RecordVerdict has reported as right.
-	secret := prelogin.Secret{User: c.Username, Password: c.Password}
-	waitErr := a.opt.Prelogin.Derive(ctx, origin, secret, func() { _, token, err = client.Challenge(result.challenge) })
+	// derivations run at once, and favors the clients that RecordLogin has reported.
+	derive := func() { _, token, err = client.Challenge(result.challenge) }
+	waitErr := a.opt.Prelogin.Derive(ctx, origin, c.Username, derive)
 	if err = errors.Join(waitErr, err); err != nil {
 		return result, err
 	}
@@ -115,7 +115,8 @@ func (a *Authenticator) converse(ctx context.Context, origin prelogin.Origin, c 
 	if err == nil && !result.done {
 		err = errors.New("the exchange needs more than two steps")
 	}
-	isRight := err == nil
-	a.opt.Prelogin.RecordVerdict(secret, isRight)
+	if err == nil {
+		a.opt.Prelogin.RecordLogin(origin, c.Username)
+	}
 	return result, err
 }

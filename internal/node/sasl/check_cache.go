@@ -20,8 +20,8 @@ const (
 	rememberedMax = 10_000
 )
 
-// rememberedLogins holds successful logins, by a salted hash of their credentials and the client's
-// address. Each Authenticator, and thus each SASL listener, has its own.
+// rememberedLogins holds successful logins, by a salted hash of the client's address and the user
+// or token. Each Authenticator, and thus each SASL listener, has its own.
 type rememberedLogins struct {
 	salt [32]byte
 	mu   struct {
@@ -31,9 +31,10 @@ type rememberedLogins struct {
 }
 
 type rememberedLogin struct {
-	user    string
-	until   time.Time
-	enabled *Mechanisms // before the login; a change of the SASL settings replaces the pointer
+	user     string
+	password [sha256.Size]byte // a salted hash
+	until    time.Time
+	enabled  *Mechanisms // before the login; a change of the SASL settings replaces the pointer
 	// stored identifies the user's stored credentials before the login, and offset the latest metadata in
 	// which they were the same.
 	stored [sha256.Size]byte
@@ -52,10 +53,10 @@ func (a *Authenticator) CheckRepeated(
 	if im == nil {             // without current metadata, a changed password would go unnoticed
 		return a.Check(ctx, origin, c)
 	}
-	key := sha256.Sum256(fmt.Appendf(a.remembered.salt[:], "%q %q %q %q %q",
-		origin.Host, c.Mechanism, c.Username, c.Password, c.Token))
+	key := a.remembered.hash(origin.Host, c.Mechanism, c.Username, c.Token)
+	password := a.remembered.hash(c.Username, c.Password)
 	now := a.opt.Env.Clock.Now()
-	login, ok := a.remembered.get(key)
+	login, ok := a.remembered.get(key, password)
 	enabled := a.enabled.Load()
 	isValid := ok && now.Before(login.until) && login.enabled == enabled
 	if isValid && login.offset == int64(im.Offset()) {
@@ -67,7 +68,13 @@ func (a *Authenticator) CheckRepeated(
 		if result.user == "" {
 			return "", err
 		}
-		login = rememberedLogin{user: result.user, until: now.Add(rememberedFor), enabled: enabled, stored: stored}
+		login = rememberedLogin{
+			user:     result.user,
+			password: password,
+			until:    now.Add(rememberedFor),
+			enabled:  enabled,
+			stored:   stored,
+		}
 		if !result.expiry.IsZero() && result.expiry.Before(login.until) {
 			login.until = result.expiry
 		}
@@ -93,10 +100,21 @@ func storedVersion(im *metadata.Image, user string) [sha256.Size]byte {
 	return sha256.Sum256(data)
 }
 
-func (r *rememberedLogins) get(key [sha256.Size]byte) (rememberedLogin, bool) {
+func (r *rememberedLogins) hash(fields ...string) [sha256.Size]byte {
+	return sha256.Sum256(fmt.Appendf(r.salt[:], "%q", fields))
+}
+
+// get returns the login with that key and password. Another password ends the login. Otherwise a
+// guesser at the same address could try any number of passwords without waiting for their checks,
+// because only the right one is answered at once.
+func (r *rememberedLogins) get(key, password [sha256.Size]byte) (rememberedLogin, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	login, ok := r.mu.logins[key]
+	if ok && login.password != password {
+		delete(r.mu.logins, key)
+		return rememberedLogin{}, false
+	}
 	return login, ok
 }
 

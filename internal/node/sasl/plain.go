@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/moldau/moldau/internal/core/metadata"
-	"github.com/moldau/moldau/internal/node/prelogin"
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
@@ -109,7 +108,8 @@ func (p *plain) verify(ctx context.Context, password string, result *stepResult)
 
 // verifyStored derives a key for unknown users too, so that they do not fail faster.
 func (p *plain) verifyStored(ctx context.Context, stored []*schema.ScramCredential, user, password string) error {
-	if len(stored) == 0 {
+	hasCredentials := len(stored) > 0
+	if !hasCredentials {
 		decoy := &schema.ScramCredential{
 			Mechanism:  p.scramIDs[0],
 			Salt:       make([]byte, saltBytes),
@@ -117,18 +117,20 @@ func (p *plain) verifyStored(ctx context.Context, stored []*schema.ScramCredenti
 		}
 		stored = append(stored, decoy)
 	}
-	secret := prelogin.Secret{User: user, Password: password}
 	isRight := false
 	check := func() { isRight = matchesAll(stored, password) }
-	// Derive limits how many derivations run at once, and favors the secrets that RecordVerdict has
-	// reported as right. It fails only if ctx ends.
-	if err := p.opt.Prelogin.Derive(ctx, p.from.origin, secret, check); err != nil {
+	// Derive limits how many derivations run at once, and favors the clients that RecordLogin has
+	// reported. It fails only if ctx ends.
+	err := p.opt.Prelogin.Derive(ctx, p.from.origin, user, check)
+	// Without stored credentials, a client that gives up has failed too. A right static password
+	// would not have waited, so the client has learned that its guess is wrong.
+	if err != nil && hasCredentials {
 		return errNotReady
 	}
-	p.opt.Prelogin.RecordVerdict(secret, isRight)
 	if !isRight {
 		return errBadCredentials
 	}
+	p.opt.Prelogin.RecordLogin(p.from.origin, user)
 	return nil
 }
 
