@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/redact"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -76,7 +77,8 @@ func TestFloodKeepsWarnings(t *testing.T) {
 	logger.Warn("the first sign")
 	logger.Debug("below the level")
 	for i := range 100 {
-		logger.Info(fmt.Sprint("line ", i), "padding", strings.Repeat("x ", lineBytesMax))
+		logger.Info(fmt.Sprint("line ", i), "padding", strings.Repeat("x ", lineBytesMax/3),
+			"excess", strings.Repeat("x ", lineBytesMax))
 	}
 	all := c.opt.Log.all.String()
 	if len(all) > logBytesMax || !strings.Contains(all, "line 99") || strings.Contains(all, "the first sign") {
@@ -84,6 +86,22 @@ func TestFloodKeepsWarnings(t *testing.T) {
 	}
 	if got := c.opt.Log.warnings.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "the first sign") {
 		t.Errorf("warnings: %.200q", got)
+	}
+}
+
+// Half of a secret is recognized neither by its value nor by its form.
+func TestLongLineIsNotCutInASecret(t *testing.T) {
+	const secret = `SECRET with" spaces`
+	scrubber := redact.NewScrubber([]string{secret})
+	for _, text := range []string{secret, `password="one SECRET two"`} {
+		for padding := lineBytesMax - 150; padding < lineBytesMax-50; padding += 3 {
+			c, logger := newTestCollector()
+			logger.Info("a long line", "padding", strings.Repeat("x", padding), "error", text)
+			got := scrubber.Text(c.opt.Log.all.String())
+			if strings.Contains(got, "SECRET") || !strings.Contains(got, "a long line") {
+				t.Fatalf("the line ends with %q", got[max(len(got)-50, 0):])
+			}
+		}
 	}
 }
 

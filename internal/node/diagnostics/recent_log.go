@@ -1,7 +1,6 @@
 package diagnostics
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"log/slog"
@@ -92,9 +91,7 @@ type lineBuffer struct {
 func (b *lineBuffer) Write(p []byte) (int, error) {
 	line := string(p)
 	if len(p) > lineBytesMax {
-		// The line is cut between words, because the known secrets are redacted only when the log
-		// is read, and half of one would be missed. That can still happen to a secret with a space.
-		line = string(p[:bytes.LastIndexByte(p[:lineBytesMax], ' ')+1]) + "[truncated]\n"
+		line = string(wholeAttributes(p[:lineBytesMax])) + "[truncated]\n"
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -106,6 +103,25 @@ func (b *lineBuffer) Write(p []byte) (int, error) {
 		b.mu.lines = b.mu.lines[1:]
 	}
 	return len(p), nil
+}
+
+// wholeAttributes returns the complete attributes in the start of a line of slog.TextHandler, which
+// quotes every value that has a space. A value must not be cut: secrets are redacted only when the
+// log is read, and a part of one would not be recognized.
+func wholeAttributes(start []byte) []byte {
+	end := 0
+	isQuoted := false
+	for i := 0; i < len(start); i++ {
+		switch {
+		case start[i] == '\\' && isQuoted:
+			i++ // skips the escaped character
+		case start[i] == '"':
+			isQuoted = !isQuoted
+		case start[i] == ' ' && !isQuoted:
+			end = i + 1
+		}
+	}
+	return start[:end]
 }
 
 func (b *lineBuffer) String() string {
