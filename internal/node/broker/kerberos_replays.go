@@ -13,6 +13,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/kerberos"
 	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/proto/wire"
@@ -28,12 +29,11 @@ var errVoterSilent = errors.New("the voter has not answered")
 //
 // An eavesdropper can record a login on a plaintext listener, and replay it to any node that has
 // the same service key. So the replay caches of a majority of the metadata voters must admit the
-// login. Any two majorities have a voter in common, which rejects the second use. A node whose SASL
-// listeners all use TLS does not ask the voters, so it does not detect a login that was recorded at
-// another node.
+// login. Any two majorities have a voter in common, which rejects the second use. A node whose
+// listeners all use TLS asks them too, because a recording from another node can be sent over TLS.
 func (b *Broker) admitKerberosLogin(ctx context.Context, a kerberos.Authenticator, serviceHost string) error {
 	local := b.sasl.replays.Admit(ctx, a)
-	if errors.Is(local, kerberos.ErrReplay) || !b.sasl.hasPlaintextListener {
+	if errors.Is(local, kerberos.ErrReplay) {
 		return local
 	}
 	im := b.awaitCurrentImage(ctx)
@@ -74,6 +74,8 @@ func (b *Broker) admitKerberosLogin(ctx context.Context, a kerberos.Authenticato
 		// Too few voters have answered, but the ticket is for this broker alone. Its own cache
 		// decides, so that clients can log in while the quorum is down.
 		return local
+	case !b.sasl.hasPlaintextListener && !anyBrokerHasPlaintextSASL(im):
+		return local // no login can be recorded
 	}
 	return fmt.Errorf("%w: other nodes may accept tickets for %.200q too, and only %d of %d voters have answered",
 		kerberos.ErrUncertain, serviceHost, admitted, len(voters))
@@ -97,6 +99,18 @@ func (b *Broker) askVoter(ctx context.Context, v quorum.Voter, a kerberos.Authen
 	default:
 		return fmt.Errorf("%w: node %d says: %s", kerberos.ErrUncertain, v.ID, answer)
 	}
+}
+
+// anyBrokerHasPlaintextSASL reports whether a registered broker has a SASL listener without TLS.
+func anyBrokerHasPlaintextSASL(im *metadata.Image) bool {
+	plaintext := config.Listener{Protocol: config.SASLPlaintext}.ProtocolID()
+	isPlaintext := func(e schema.Endpoint) bool { return e.SecurityProtocol == plaintext }
+	for broker := range im.Brokers() {
+		if slices.ContainsFunc(broker.Endpoints, isPlaintext) {
+			return true
+		}
+	}
+	return false
 }
 
 // isOnlyBrokerOnHost reports whether the broker id, and no other, advertises host.

@@ -83,3 +83,50 @@ func TestKerberosLoginWithoutAMajority(t *testing.T) {
 		}
 	})
 }
+
+// startSASLOverTLS starts three nodes whose listeners use TLS, except that node 1 has a further one
+// with the given protocol.
+func startSASLOverTLS(t *testing.T, protocolOfFirst string) *tlsCluster {
+	c := &tlsCluster{testCluster: newCluster(t, 3)}
+	c.ca = c.newCA("first")
+	for _, id := range c.ids() {
+		protocol := "SASL_SSL"
+		if id == 1 {
+			protocol = protocolOfFirst
+		}
+		c.secure(id, "listeners=CLIENT://HOST:9092,CONTROLLER://HOST:9093,LOGIN://HOST:9094",
+			"listener.security.protocol.map=CLIENT:SSL,CONTROLLER:SSL,LOGIN:"+protocol,
+			"sasl.enabled.mechanisms=SCRAM-SHA-512")
+	}
+	c.start(c.ids()...)
+	return c
+}
+
+// A login that was recorded at another node can be replayed over TLS.
+func TestKerberosReplayToANodeWithOnlyTLS(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startSASLOverTLS(t, "SASL_PLAINTEXT")
+		c.isolate(3)
+		recorded := c.mustAdmit(1, 0)
+		if err := c.admit(3, recorded, sharedHost); !errors.Is(err, kerberos.ErrUncertain) {
+			t.Errorf("a replay to the isolated node has ended with %v", err)
+		}
+	})
+	synctest.Test(t, func(t *testing.T) {
+		c := startSASLOverTLS(t, "SASL_PLAINTEXT")
+		c.kill(3)
+		recorded := c.mustAdmit(1, 4*time.Minute) // still valid after the start of node 3
+		c.start(3)
+		if c.admit(3, recorded, sharedHost) == nil {
+			t.Error("node 3 has admitted a replay")
+		}
+	})
+}
+
+func TestKerberosLoginWithOnlyTLSNeedsNoMajority(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startSASLOverTLS(t, "SASL_SSL")
+		c.isolate(3)
+		c.mustAdmit(3, 0)
+	})
+}

@@ -30,8 +30,8 @@ type nodeSASL struct {
 
 	replays       *kerberos.ReplayCache // also on a voter without SASL, which other nodes ask
 	voterRequests *env.Tasks            // ask the replay caches of the voters
-	// hasPlaintextListener is set if a SASL listener lacks TLS. An eavesdropper could then replay a
-	// Kerberos login on another node, so the voters must admit each one.
+	// hasPlaintextListener is set if a SASL listener lacks TLS. An eavesdropper could then record a
+	// Kerberos login.
 	hasPlaintextListener bool
 }
 
