@@ -17,6 +17,8 @@ type Activity struct {
 	Committed    map[string]Offsets // by group; nil if the groups cannot be listed
 	// ShareLags holds the lag of each share group, whose start offsets are in Committed.
 	ShareLags map[string]Offsets
+	// LacksGroups is set if Committed is known to omit groups, so that totals would be too low.
+	LacksGroups bool
 }
 
 // ReadActivity returns the current Activity. It fails only if there is no metadata.
@@ -30,7 +32,13 @@ func (cl *Client) ReadActivity(ctx context.Context) (a Activity, err error) {
 	wg.Go(func() { a.Sizes = cl.allReplicaSizes(ctx) })
 	// The start offsets come first, or records that are deleted once committed would seem unread.
 	a.Start, _ = cl.ListOffsets(ctx, withLeader, TimestampEarliest, ReadUncommitted)
-	wg.Go(func() { a.Committed, a.ShareLags = cl.allCommittedOffsets(ctx) })
+	wg.Go(func() {
+		groups, err := cl.ListGroups(ctx, nil /* states */, nil /* types */)
+		a.LacksGroups = err != nil
+		if IsUsableList(err) {
+			a.Committed, a.ShareLags = cl.allCommittedOffsets(ctx, groups)
+		}
+	})
 	a.End, _ = cl.ListOffsets(ctx, withLeader, TimestampLatest, ReadUncommitted)
 	wg.Wait()
 	return a, nil
@@ -52,11 +60,9 @@ func (cl *Client) allReplicaSizes(ctx context.Context) map[int32]Offsets {
 	return sizes
 }
 
-func (cl *Client) allCommittedOffsets(ctx context.Context) (committed, shareLags map[string]Offsets) {
-	groups, err := cl.ListGroups(ctx, nil /* states */, nil /* types */)
-	if err != nil {
-		return nil, nil
-	}
+func (cl *Client) allCommittedOffsets(
+	ctx context.Context, groups []GroupSummary,
+) (committed, shareLags map[string]Offsets) {
 	committed = map[string]Offsets{}
 	shareLags = map[string]Offsets{}
 	var names []string

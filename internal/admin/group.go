@@ -358,7 +358,7 @@ type GroupSummary struct {
 }
 
 // ListGroups returns the groups of all coordinators, sorted by name. It sends ListGroups directly
-// because kadm does not expose the group type.
+// because kadm does not expose the group type. The result may come with ErrIncompleteList.
 func (cl *Client) ListGroups(ctx context.Context, states, types []string) ([]GroupSummary, error) {
 	ask := func(ctx context.Context, broker *kgo.Broker, id int32) (list []GroupSummary, err error) {
 		req := kmsg.NewPtrListGroupsRequest()
@@ -375,12 +375,12 @@ func (cl *Client) ListGroups(ctx context.Context, states, types []string) ([]Gro
 	// askCoordinators calls ask for each leader of a partition of the offsets topic, and joins the
 	// lists.
 	groups, err := askCoordinators(ctx, cl, ident.OffsetsTopic, ask)
-	if err != nil {
+	if !IsUsableList(err) {
 		return nil, err
 	}
 	if groups == nil {
 		groups = []GroupSummary{}
 	}
 	slices.SortFunc(groups, func(a, b GroupSummary) int { return cmp.Compare(a.Name, b.Name) })
-	return groups, nil
+	return groups, err
 }

@@ -211,13 +211,14 @@ func (cl *Client) describeUnstarted(ctx context.Context, q Queue, p *QueuePartit
 // listConcurrency limits the queues that ListQueues describes at once.
 const listConcurrency = 8
 
-// ListQueues describes all share groups, sorted by name, like DescribeQueue.
+// ListQueues describes all share groups, sorted by name, like DescribeQueue. The result may come with
+// ErrIncompleteList.
 func (cl *Client) ListQueues(
 	ctx context.Context, now time.Time, deadLetterBudget time.Duration,
 ) ([]QueueDescription, error) {
-	groups, err := cl.ListGroups(ctx, nil /* states */, []string{ShareGroupType})
-	if err != nil {
-		return nil, err
+	groups, listErr := cl.ListGroups(ctx, nil /* states */, []string{ShareGroupType})
+	if !IsUsableList(listErr) {
+		return nil, listErr
 	}
 	queues := make([]QueueDescription, len(groups))
 	slots := make(chan struct{}, listConcurrency)
@@ -237,5 +238,5 @@ func (cl *Client) ListQueues(
 		})
 	}
 	wg.Wait()
-	return queues, nil
+	return queues, listErr
 }

@@ -18,11 +18,12 @@ type ApplicationSummary struct {
 }
 
 // ListApplications returns the streams applications, sorted by name. It recognizes a running
-// application by its assignor, and a stopped or rebalancing one by its internal topics.
+// application by its assignor, and a stopped or rebalancing one by its internal topics. The result
+// may come with ErrIncompleteList.
 func (cl *Client) ListApplications(ctx context.Context) ([]ApplicationSummary, error) {
-	groups, err := cl.ListGroups(ctx, nil /* states */, nil /* types */)
-	if err != nil {
-		return nil, Translate(err)
+	groups, listErr := cl.ListGroups(ctx, nil /* states */, nil /* types */)
+	if !IsUsableList(listErr) {
+		return nil, Translate(listErr)
 	}
 	topics, err := cl.listAllTopics(ctx)
 	if err != nil {
@@ -45,7 +46,7 @@ func (cl *Client) ListApplications(ctx context.Context) ([]ApplicationSummary, e
 			return nil, GroupError(name, d.Err)
 		}
 	}
-	return selectApplications(groups, described, topics.Names()), nil
+	return selectApplications(groups, described, topics.Names()), listErr
 }
 
 // selectApplications returns the groups that are stream processing applications.

@@ -26,8 +26,9 @@ type topicClaim struct {
 // claimTopics examines the topics that are named like internal topics of a. It sets a.claims, and
 // puts those in a.topics that no other group is more likely to own.
 func (cl *Client) claimTopics(ctx context.Context, a *Application, topics kadm.TopicDetails) error {
+	// An incomplete list is safe: the topics of a missing group remain unproven.
 	groups, err := cl.ListGroups(ctx, nil /* states */, nil /* types */)
-	if err != nil {
+	if !IsUsableList(err) {
 		return Translate(err)
 	}
 	offsets, err := cl.kadm.FetchOffsets(ctx, a.Group.Name)

@@ -105,12 +105,13 @@ func partitionsWithLeader(topics kadm.TopicDetails) (led kadm.TopicsSet, skipped
 }
 
 // describeProducerTxns returns the coordinators' state for the producers of the given transactions.
+// It fails if a coordinator is missing, because that one's transactions would seem to be hanging.
 func (cl *Client) describeProducerTxns(ctx context.Context, open ...OpenTxn) ([]TxnDescription, error) {
 	var producers []int64
 	for _, o := range open {
 		producers = append(producers, o.Producer)
 	}
-	listed, err := cl.kadm.ListTransactions(ctx, producers, nil /* states */)
+	listed, err := cl.listTransactions(ctx, nil /* states */, producers)
 	if err != nil {
 		return nil, Translate(err)
 	}

@@ -51,15 +51,15 @@ With --regex, each argument is a regular expression (RE2) that must match a whol
 				return err
 			}
 			defer cl.Close()
-			groups, err := cl.admin.ListGroups(cmd.Context(), states, types)
-			if err != nil {
+			groups, listErr := cl.admin.ListGroups(cmd.Context(), states, types)
+			if !admin.IsUsableList(listErr) {
 				// Translate rewords a Kafka or network error for the user.
-				return admin.Translate(err)
+				return admin.Translate(listErr)
 			}
 			groups = slices.DeleteFunc(groups, func(g admin.GroupSummary) bool { return !selected.matches(g.Name) })
 			// MeasureGroups adds each group's lag.
 			measured := cl.admin.MeasureGroups(cmd.Context(), groups)
-			return c.print(measured, func(w io.Writer) { writeGroupList(w, measured) })
+			return errors.Join(c.print(measured, func(w io.Writer) { writeGroupList(w, measured) }), listErr)
 		},
 	}
 	cmd.Flags().Var(newEnumListFlag(&states, "Empty", "Stable", "PreparingRebalance",

@@ -33,12 +33,12 @@ func newQueueList(c *cli) *cobra.Command {
 				return err
 			}
 			defer cl.Close()
-			queues, err := cl.admin.ListQueues(cmd.Context(), c.now(), listCountBudget)
-			if err != nil {
-				return err
+			queues, listErr := cl.admin.ListQueues(cmd.Context(), c.now(), listCountBudget)
+			if !admin.IsUsableList(listErr) {
+				return listErr
 			}
 			err = c.print(queues, func(w io.Writer) { writeQueues(w, queues) })
-			return errors.Join(err, queueProblems(queues...))
+			return errors.Join(err, listErr, queueProblems(queues...))
 		},
 	}
 }

@@ -1,11 +1,14 @@
 package cli
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"strconv"
 
 	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/admin"
 )
 
 func newStreamsList(c *cli) *cobra.Command {
@@ -26,11 +29,11 @@ like any other consumer group and appears only in 'moldau group list'.`,
 				return err
 			}
 			defer cl.Close()
-			apps, err := cl.admin.ListApplications(cmd.Context())
-			if err != nil {
-				return err
+			apps, listErr := cl.admin.ListApplications(cmd.Context())
+			if !admin.IsUsableList(listErr) {
+				return listErr
 			}
-			return c.print(apps, func(w io.Writer) {
+			err = c.print(apps, func(w io.Writer) {
 				if len(apps) == 0 {
 					fmt.Fprintln(w, "no applications")
 					return
@@ -42,6 +45,7 @@ like any other consumer group and appears only in 'moldau group list'.`,
 				}
 				writeTable(w, []string{"APPLICATION", "STATE", "LIBRARY", "INTERNAL TOPICS"}, rows)
 			})
+			return errors.Join(err, listErr)
 		},
 	}
 }

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"strconv"
@@ -44,15 +45,15 @@ func newTxnList(c *cli) *cobra.Command {
 				return err
 			}
 			defer cl.Close()
-			listed, err := cl.admin.ListTransactions(cmd.Context(), states)
-			if err != nil {
-				return admin.Translate(err)
+			listed, listErr := cl.admin.ListTransactions(cmd.Context(), states)
+			if !admin.IsUsableList(listErr) {
+				return admin.Translate(listErr)
 			}
 			txns := []listedTxn{}
 			for _, t := range listed.Sorted() {
 				txns = append(txns, listedTxn{t.TxnID, t.State, t.ProducerID, t.Coordinator})
 			}
-			return c.print(txns, func(w io.Writer) {
+			err = c.print(txns, func(w io.Writer) {
 				if len(txns) == 0 && len(states) > 0 {
 					fmt.Fprintln(w, "no transactional IDs in state", strings.Join(states, " or "))
 					return
@@ -69,6 +70,7 @@ func newTxnList(c *cli) *cobra.Command {
 				}
 				writeTable(w, []string{"ID", "STATE", "PRODUCER", "COORDINATOR"}, rows)
 			})
+			return errors.Join(err, listErr)
 		},
 	}
 	cmd.Flags().Var(newEnumListFlag(&states, "Empty", "Ongoing", "PrepareCommit", "PrepareAbort",

@@ -51,7 +51,7 @@ func describeCluster(s *session, r *http.Request) (any, error) {
 	page.Health = valueOrError(overview.Health, overview.HealthErr)
 	page.Quorum = valueOrError(overview.Quorum, overview.QuorumErr)
 	page.Reassignments = valueOrError(overview.Reassignments, overview.ReassignmentsErr)
-	if latest.Committed != nil { // committed offsets by group; nil if the groups cannot be listed
+	if latest.Committed != nil && !latest.LacksGroups { // Committed has the offsets by group
 		page.Groups = new(len(latest.Committed))
 	}
 	page.LaggingGroups = groupsByLag(latest.Activity, laggingGroupsMax)

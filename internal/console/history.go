@@ -184,7 +184,7 @@ func measure(before, after admin.Activity, seconds float64) map[seriesKey]float6
 		produced: before.Topics != nil && after.Topics != nil,
 		consumed: before.Committed != nil && after.Committed != nil,
 		written:  len(before.Sizes) > 0 && len(after.Sizes) > 0,
-		lag:      after.Committed != nil,
+		lag:      after.Committed != nil && !after.LacksGroups,
 	} {
 		if !known {
 			values[totalOf(m)] = math.NaN()

@@ -133,7 +133,7 @@ func (o Options) add(archive *zip.Writer, m *Manifest, r result) error {
 	if r.err != nil && !errors.Is(r.err, errLeftOut) {
 		m.Missing = append(m.Missing, o.missing(r.name, r.err))
 	}
-	if r.err != nil {
+	if !admin.IsUsableList(r.err) { // an incomplete list is both written and reported
 		return nil
 	}
 	m.Files = append(m.Files, r.name)

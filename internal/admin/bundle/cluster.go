@@ -1,6 +1,7 @@
 package bundle
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,10 +21,7 @@ func (o Options) clusterJobs(m *Manifest) []job {
 	}
 	groups := o.jsonTask("groups", func(ctx context.Context) (any, error) {
 		groups, err := cl.ListGroups(ctx, nil /* states */, nil /* types */)
-		if err != nil {
-			return nil, err
-		}
-		return cl.MeasureGroups(ctx, groups), nil
+		return cl.MeasureGroups(ctx, groups), err
 	})
 	transactions := o.jsonTask("transactions", func(ctx context.Context) (any, error) {
 		listed, err := cl.ListTransactions(ctx, []string{"Ongoing", "PrepareCommit", "PrepareAbort"})
@@ -90,10 +88,11 @@ func (o Options) describeACLs(ctx context.Context) (any, error) {
 // jsonTask writes the result of read as JSON. After an error, the whole file is missing.
 func (o Options) jsonTask(name string, read func(context.Context) (any, error)) task {
 	return task{"cluster/" + name + ".json", func(ctx context.Context) ([]byte, error) {
-		v, err := read(ctx)
-		if err != nil {
-			return nil, err
+		v, readErr := read(ctx)
+		if !admin.IsUsableList(readErr) {
+			return nil, readErr
 		}
-		return o.encode(v)
+		content, err := o.encode(v)
+		return content, cmp.Or(err, readErr)
 	}}
 }
