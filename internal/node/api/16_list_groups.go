@@ -46,8 +46,8 @@ func listGroups(h *Handlers, c *server.Call, req *kmsg.ListGroupsRequest) server
 	}).respond(c, func() kmsg.Response {
 		resp := kmsg.NewPtrListGroupsResponse()
 		for i, list := range lists {
-			if codes[i] != errcode.None && codes[i] != errcode.NotCoordinator {
-				resp.ErrorCode = int16(codes[i])
+			if code := h.listingError(ident.OffsetsTopic, led[i], codes[i]); code != errcode.None {
+				resp.ErrorCode = int16(code)
 			}
 			for _, g := range list {
 				if coordinator.PartitionOf(g.Group, partitions) != led[i] {
@@ -63,6 +63,19 @@ func listGroups(h *Handlers, c *server.Call, req *kmsg.ListGroupsRequest) server
 		})
 		return resp
 	})
+}
+
+// listingError returns the error of a whole list, given the result of one coordinator partition. A
+// partition that has moved is listed by its new coordinator. While the metadata still names this
+// broker, nothing else would tell a client that the partition is missing, so it must ask again.
+func (h *Handlers) listingError(topic string, partition int32, code errcode.Code) errcode.Code {
+	if code != errcode.NotCoordinator {
+		return code
+	}
+	if led, _ := h.ledPartitions(topic); slices.Contains(led, partition) {
+		return errcode.CoordinatorLoadInProgress
+	}
+	return errcode.None
 }
 
 // ledPartitions returns the partitions of a topic that this broker leads and the topic's partition

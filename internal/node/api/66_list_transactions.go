@@ -57,9 +57,8 @@ func listTransactions(h *Handlers, c *server.Call, req *kmsg.ListTransactionsReq
 			return resp
 		}
 		for i, list := range lists {
-			// A partition that has just moved is listed by its new coordinator.
-			if codes[i] != errcode.None && codes[i] != errcode.NotCoordinator {
-				resp.ErrorCode = int16(codes[i])
+			if code := h.listingError(ident.TransactionTopic, led[i], codes[i]); code != errcode.None {
+				resp.ErrorCode = int16(code)
 			}
 			for _, x := range list {
 				if coordinator.PartitionOf(x.TransactionalID, partitionCount) != led[i] {

@@ -382,3 +382,15 @@ func TestDeleteRecordsRejectsOffsetsTopic(t *testing.T) {
 		t.Errorf("%v", code)
 	}
 }
+
+// A coordinator resigns before the metadata names its successor. Until then, a client cannot tell
+// from the metadata that a list lacks the partition.
+func TestListGroupsDuringACoordinatorChange(t *testing.T) {
+	h := newHarness(t)
+	h.findGroup("g")
+	h.Groups.Resign(coordinator.PartitionOf("g", 2))
+	list := call[*kmsg.ListGroupsResponse](h, kmsg.NewPtrListGroupsRequest(), 5)
+	if code := errcode.Code(list.ErrorCode); code != errcode.CoordinatorLoadInProgress {
+		t.Errorf("ListGroups has ended with %v", code)
+	}
+}
