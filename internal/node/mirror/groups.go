@@ -16,6 +16,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/mirrortask"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // groupReader reads the positions of groups, in the mirror's source cluster or in this one. A
@@ -70,6 +71,9 @@ func (r *groupReader) list(ctx context.Context, matches func(string) bool, expec
 			}
 		}
 	}
+	if err := r.checkCoordinators(ctx); err != nil {
+		r.errs = append(r.errs, fmt.Errorf("cannot list all groups in %s: %w", r.cluster, err))
+	}
 	for _, name := range expected {
 		if _, ok := r.groups[name]; !ok && isComplete {
 			// This also adds a group whose state add has failed to read, which r.errs reports.
@@ -77,6 +81,26 @@ func (r *groupReader) list(ctx context.Context, matches func(string) bool, expec
 			r.groups[name] = mirrortask.Group{Positions: mirrortask.Positions{}}
 		}
 	}
+}
+
+// checkCoordinators returns an error if a partition of the offsets topic has no leader. No broker
+// lists the groups of such a partition, or reports that it is missing. A client that may not
+// describe the topic sees no partitions.
+func (r *groupReader) checkCoordinators(ctx context.Context) error {
+	req := kmsg.NewPtrMetadataRequest()
+	req.Topics = []kmsg.MetadataRequestTopic{{Topic: kmsg.StringPtr(ident.OffsetsTopic)}}
+	resp, err := req.RequestWith(ctx, r.client)
+	if err != nil {
+		return err
+	}
+	for _, topic := range resp.Topics {
+		for _, p := range topic.Partitions {
+			if p.Leader < 0 {
+				return fmt.Errorf("%s-%d has no leader", ident.OffsetsTopic, p.Partition)
+			}
+		}
+	}
+	return nil
 }
 
 func (r *groupReader) add(ctx context.Context, listed kmsg.ListGroupsResponseGroup) {

@@ -1,0 +1,47 @@
+package mirror_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/node/mirror"
+	"github.com/moldau/moldau/internal/testkit/cluster"
+)
+
+// A promotion or a failover would otherwise overlook the groups of that coordinator.
+func TestLeaderlessCoordinatorIsReported(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts two brokers")
+	}
+	settings := []string{"offsets.topic.replication.factor=1", "broker.session.timeout.ms=60000"}
+	address := cluster.StartBroker(t, cluster.BrokerOptions(t, t.TempDir(), settings...)).Info().Bootstrap
+	settings = append(settings, "node.id=2", "process.roles=broker", "controller.quorum.bootstrap.servers="+address)
+	second, err := cluster.TryStartBroker(t, cluster.BrokerOptions(t, t.TempDir(), settings...))
+	must(t, err)
+	client, err := kgo.NewClient(kgo.SeedBrokers(address))
+	must(t, err)
+	defer client.Close()
+	hasBrokers := func(n int) func() bool {
+		return func() bool {
+			resp, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), client.SeedBrokers()[0])
+			return err == nil && len(resp.Brokers) == n
+		}
+	}
+	patiently.Until(t, "both brokers are known", hasBrokers(2))
+	patiently.Until(t, "the offsets topic exists", func() bool {
+		return kadm.NewClient(client).FindGroupCoordinators(t.Context(), "g").Ok()
+	})
+	patiently.Until(t, "the list is complete", func() bool { return mirror.ListGroups(t.Context(), client) == nil })
+	cluster.StopBroker(t, second)
+	patiently.Until(t, "one broker is left", hasBrokers(1))
+	fresh, err := kgo.NewClient(kgo.SeedBrokers(address)) // it does not try the stopped broker
+	must(t, err)
+	defer fresh.Close()
+	if err := mirror.ListGroups(t.Context(), fresh); err == nil || !strings.Contains(err.Error(), "has no leader") {
+		t.Errorf("the list has ended with %v", err)
+	}
+}
