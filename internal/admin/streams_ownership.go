@@ -96,7 +96,7 @@ func (a *Application) selectTopics(o ResetOptions) (deleted []string, kept []Kep
 	}
 	if len(unproven) > 0 {
 		return nil, nil, &Error{
-			Message: fmt.Sprintf("cannot reset: these topics may belong to %s or to an application with a similar ID: %s",
+			Message: fmt.Sprintf("cannot reset: these topics may belong to %s or to another application: %s",
 				name, strings.Join(unproven, ", ")),
 			Hint: fmt.Sprintf("name the topics of %s with --delete, and the others with --keep", name),
 		}
