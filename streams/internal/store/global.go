@@ -2,8 +2,12 @@ package store
 
 import (
 	"context"
+	"encoding/binary"
+	"slices"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/state"
@@ -16,8 +20,11 @@ type Global struct {
 	topic   string
 	spec    Spec
 	parts   []*Store // one per partition, for its position; all share one key prefix
-	batch   state.Batch
-	reader  batchReader
+	// epochs has the leader epoch of the batch before each position, or NoEpoch. With it, a leader
+	// notices a log that was truncated and has grown again (KIP-320).
+	epochs []ident.LeaderEpoch
+	batch  state.Batch
+	reader batchReader
 }
 
 // Global returns the store of the global table of a topic. It has no partitions before Open.
@@ -40,31 +47,113 @@ func (g *Global) Open(ctx context.Context, count int32, now moldau.Timestamp) ([
 		if err := s.loadPosition(); err != nil {
 			return nil, err
 		}
+		if err := g.loadEpoch(s); err != nil {
+			return nil, err
+		}
 	}
 	bounds, err := g.manager.fetchBounds(ctx, partitions...)
 	if err != nil {
 		return nil, err
 	}
-	for p, s := range g.parts {
-		reason := s.staleReason(bounds[p], log, now)
-		if reason == "" {
-			continue
-		}
-		g.manager.config.Logger.Info("rebuilding global table", "topic", g.topic, "partition", p, "reason", reason)
-		s.clear()
-		for _, other := range g.parts {
-			other.setPosition(0)
-		}
-		if err := s.flush(ctx); err != nil {
+	isResumable, err := g.isResumable(ctx, bounds, log, now)
+	if err != nil {
+		return nil, err
+	}
+	if !isResumable {
+		g.parts[0].clear() // the rows of all partitions
+		if err := g.Invalidate(ctx); err != nil {
 			return nil, err
 		}
-		break
 	}
 	for p, s := range g.parts {
 		s.changelogID = log.ID
-		s.position = max(s.position, bounds[p].LogStart) // a new store starts at the log start offset
+		if s.position < bounds[p].LogStart { // a new store starts at the log start offset
+			g.SetOffset(s.partition, bounds[p].LogStart)
+		}
 	}
 	return bounds, nil
+}
+
+// isResumable reports whether the rows can be brought up to date from the loaded positions.
+func (g *Global) isResumable(
+	ctx context.Context, bounds []cluster.Bounds, log cluster.Description, now moldau.Timestamp,
+) (bool, error) {
+	// Without a position, any rows are left from Invalidate, or from partitions of an earlier topic.
+	if !slices.ContainsFunc(g.parts, func(s *Store) bool { return s.position > 0 }) {
+		return false, nil
+	}
+	rebuilds := func(partition int32, reason string) {
+		g.manager.config.Logger.Info("rebuilding global table",
+			"topic", g.topic, "partition", partition, "reason", reason)
+	}
+	for p, s := range g.parts {
+		if reason := s.staleReason(bounds[p], log, now); reason != "" {
+			rebuilds(s.partition, reason)
+			return false, nil
+		}
+	}
+	diverged, err := g.findDiverged(ctx, bounds)
+	if diverged != nil {
+		rebuilds(diverged.Partition, "the log was truncated below the table's offset")
+	}
+	return diverged == nil, err
+}
+
+// findDiverged returns a partition whose log lacks a batch that the table has read, or nil.
+func (g *Global) findDiverged(ctx context.Context, bounds []cluster.Bounds) (diverged *cluster.Fetched, err error) {
+	from := slices.DeleteFunc(g.Positions(), func(at cluster.Position) bool {
+		return at.Epoch == ident.NoEpoch || at.Offset < bounds[at.Partition].LogStart
+	})
+	if len(from) == 0 {
+		return nil, nil
+	}
+	err = g.manager.retrier.Retry(ctx, func() error {
+		fetched, err := g.manager.config.Cluster.Fetch(ctx, from, 0 /* wait */)
+		if err != nil {
+			return err
+		}
+		for _, f := range fetched {
+			if f.Diverged != nil || f.Code == errcode.OffsetOutOfRange {
+				diverged = &f
+				return nil
+			}
+			if err := cluster.ErrorFor(f.Code, "read %v", f.TopicPartition); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	return diverged, err
+}
+
+// Invalidate forgets all positions, so that the next Open clears the rows. They stay until then,
+// because tasks may still be reading them.
+func (g *Global) Invalidate(ctx context.Context) error {
+	for _, s := range g.parts {
+		s.setPosition(0)
+		g.setEpoch(s, ident.NoEpoch)
+	}
+	return g.parts[0].flush(ctx) // all partitions share the batch
+}
+
+// epochRowBytes is the size of a position and its leader epoch in the engine. The row takes the
+// place of the anchor, which a global table lacks. It counts only together with the same position,
+// because earlier builds do not update it.
+const epochRowBytes = 8 + 4
+
+func (g *Global) loadEpoch(s *Store) error {
+	row, _, err := s.engine.Get(s.anchorKey(), nil /* dst */)
+	if len(row) == epochRowBytes && moldau.Offset(binary.BigEndian.Uint64(row)) == s.position {
+		g.epochs[s.partition] = ident.LeaderEpoch(binary.BigEndian.Uint32(row[8:]))
+	}
+	return err
+}
+
+// setEpoch adds the leader epoch of the position of s to the pending batch.
+func (g *Global) setEpoch(s *Store, epoch ident.LeaderEpoch) {
+	g.epochs[s.partition] = epoch
+	row := binary.BigEndian.AppendUint64(make([]byte, 0, epochRowBytes), uint64(s.position))
+	g.batch.Set(s.anchorKey(), binary.BigEndian.AppendUint32(row, uint32(epoch)))
 }
 
 // Grow adds partitions, which start at offset 0, until there are count.
@@ -73,6 +162,7 @@ func (g *Global) Grow(count int32) {
 		s := g.manager.Store(g.spec, p)
 		s.batch = &g.batch
 		g.parts = append(g.parts, s)
+		g.epochs = append(g.epochs, ident.NoEpoch)
 		s.prefix = g.parts[0].prefix
 		s.changelogID = g.parts[0].changelogID
 	}
@@ -81,15 +171,28 @@ func (g *Global) Grow(count int32) {
 // Positions returns the next fetch position of each partition, in order.
 func (g *Global) Positions() (from []cluster.Position) {
 	for _, s := range g.parts {
-		from = append(from, cluster.At(moldau.TopicPartition{Topic: g.topic, Partition: s.partition}, s.position))
+		from = append(from, g.Position(s.partition))
 	}
 	return from
+}
+
+// Position returns the next fetch position of a partition.
+func (g *Global) Position(partition int32) cluster.Position {
+	return cluster.Position{
+		TopicPartition: moldau.TopicPartition{Topic: g.topic, Partition: partition},
+		Offset:         g.parts[partition].position,
+		Epoch:          g.epochs[partition],
+	}
 }
 
 // SetOffset sets the next fetch position of a partition.
 func (g *Global) SetOffset(partition int32, offset moldau.Offset) {
 	g.parts[partition].position = offset
+	g.epochs[partition] = ident.NoEpoch
 }
+
+// TopicID returns the ID of the topic that the rows are from. It is zero if the brokers have none.
+func (g *Global) TopicID() ident.TopicID { return g.parts[0].changelogID }
 
 // Converter turns the records of a global table's topic into rows.
 type Converter struct {
@@ -132,6 +235,7 @@ func (g *Global) Apply(ctx context.Context, f *cluster.Fetched, c Converter, now
 	// run reads on.
 	s.setPosition(c.ResumeOffset(next.Offset))
 	s.position = next.Offset
+	g.setEpoch(s, next.Epoch)
 	return s.flush(ctx)
 }
 

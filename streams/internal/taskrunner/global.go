@@ -19,13 +19,14 @@ import (
 //
 // The rows are in the engine. Tasks cache their lookups and call Changed to invalidate them.
 type GlobalTable struct {
-	topic   string
-	spec    StoreSpec
-	convert func(*record.Record) error // validates a record and turns it into a row; may be nil
-	rows    *store.Global
-	failed  map[string]*globalRecordError // by key, the records that the initial load could not convert
-	count   atomic.Int64                  // the number of changes so far
-	mu      struct {
+	topic    string
+	spec     StoreSpec
+	convert  func(*record.Record) error // validates a record and turns it into a row; may be nil
+	rows     *store.Global
+	failed   map[string]*globalRecordError // by key, the records that the initial load could not convert
+	mismatch error                         // set once the topic no longer matches the rows
+	count    atomic.Int64                  // the number of changes so far
+	mu       struct {
 		sync.Mutex
 		changed []string // the keys of the most recent changes, oldest first
 	}
@@ -111,9 +112,8 @@ func (g *globals) open(ctx context.Context, t *GlobalTable, now moldau.Timestamp
 	return t.firstFailure()
 }
 
-// catchUp reads a table's partitions up to the last stable offsets in ends. It fails if records are
-// deleted before it has read them. The next start then rebuilds the table, which may have missed
-// tombstones.
+// catchUp reads a table's partitions up to the last stable offsets in ends. It fails if the
+// topic ceases to match the rows meanwhile.
 func (g *globals) catchUp(ctx context.Context, t *GlobalTable, ends []cluster.Bounds, now moldau.Timestamp) error {
 	lastLogged := g.instance.now()
 	for {
@@ -138,7 +138,7 @@ func (g *globals) catchUp(ctx context.Context, t *GlobalTable, ends []cluster.Bo
 				return err
 			}
 			for i := range fetched {
-				if err := g.apply(ctx, t, &fetched[i], now); err != nil {
+				if err := g.update(ctx, t, &fetched[i], now); err != nil {
 					return err
 				}
 			}
@@ -164,18 +164,19 @@ func (g *globals) positions() (from []cluster.Position) {
 // handleFetch applies a fetch response for a global partition.
 func (g *globals) handleFetch(ctx context.Context, f *cluster.Fetched) error {
 	at := slices.IndexFunc(g.tables, func(t *GlobalTable) bool { return t.topic == f.Topic })
-	t := g.tables[at]
-	// A position beyond the end, as after a truncation, also continues at the log start. Tasks then
-	// see older values until the table has caught up again.
-	if f.Code == errcode.OffsetOutOfRange {
-		bounds, err := g.instance.cluster.Bounds(ctx, []moldau.TopicPartition{f.TopicPartition})
-		if err == nil {
-			t.rows.SetOffset(f.Partition, bounds[0].LogStart)
-			g.instance.log("records of a global table were deleted before they were read", nil, "topic", t.topic)
-		}
-		return err
+	return g.update(ctx, g.tables[at], f, moldau.Timestamp(g.instance.now().UnixMilli()))
+}
+
+// update applies a fetch response, unless the partition cannot be read at the table's position.
+func (g *globals) update(ctx context.Context, t *GlobalTable, f *cluster.Fetched, now moldau.Timestamp) error {
+	if t.mismatch != nil { // the response for another partition has ended the updates
+		return t.mismatch
 	}
-	return g.apply(ctx, t, f, moldau.Timestamp(g.instance.now().UnixMilli()))
+	isRecreated := isOfOtherTopic(f, t.rows.TopicID())
+	if isRecreated || f.Diverged != nil || f.Code == errcode.OffsetOutOfRange {
+		return g.handleInvalidPosition(ctx, t, f, isRecreated)
+	}
+	return g.apply(ctx, t, f, now)
 }
 
 // apply writes fetched records and the new position to the engine.

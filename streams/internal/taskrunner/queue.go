@@ -87,8 +87,13 @@ func (q *queue) delayFetch(now time.Time) {
 func (q *queue) isRecreated(f *cluster.Fetched) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	return isOfOtherTopic(f, q.mu.topic)
+}
+
+// isOfOtherTopic reports whether f is from a topic that has replaced the one with the given ID.
+func isOfOtherTopic(f *cluster.Fetched, id ident.TopicID) bool {
 	none := ident.TopicID{} // old brokers send no topic IDs
-	hasOtherID := q.mu.topic != none && f.ID != none && f.ID != q.mu.topic
+	hasOtherID := id != none && f.ID != none && f.ID != id
 	topicExists := f.Code == errcode.None || f.Code == errcode.OffsetOutOfRange
 	return hasOtherID && topicExists
 }

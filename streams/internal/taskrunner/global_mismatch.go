@@ -1,0 +1,55 @@
+package taskrunner
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/streams/internal/cluster"
+)
+
+// globalMismatchError stops an instance whose global table has rows that its topic no longer has,
+// or has missed records. As in Kafka Streams, the next start rebuilds the table. Tasks would
+// otherwise join with outdated or missing rows while it is read again.
+type globalMismatchError struct {
+	at     cluster.Position
+	reason string
+}
+
+func (e *globalMismatchError) Error() string {
+	return fmt.Sprintf("the global table of topic %s no longer matches it: partition %d cannot continue at offset %d, "+
+		"because %s. Start the application again once the topic has its records, which rebuilds the table",
+		e.at.Topic, e.at.Partition, e.at.Offset, e.reason)
+}
+
+// Permanent tells cluster.IsRetriable that another fetch does not help.
+func (e *globalMismatchError) Permanent() {}
+
+// handleInvalidPosition handles a response which says that a partition cannot be read at the
+// table's position. It returns a *globalMismatchError unless the rows are still valid.
+func (g *globals) handleInvalidPosition(
+	ctx context.Context, t *GlobalTable, f *cluster.Fetched, isRecreated bool,
+) error {
+	i := g.instance
+	from := t.rows.Position(f.Partition)
+	to, reason, err := i.fetcher.resetPosition(ctx, from, f, isRecreated)
+	if errors.Is(err, errDeposedLeader) { // the error is retriable
+		return errors.Join(err, i.findLeaders(ctx, []cluster.Position{from}))
+	}
+	if err != nil {
+		return err
+	}
+	isOnlyOutOfRange := !isRecreated && f.Diverged == nil
+	switch {
+	case isOnlyOutOfRange && from.Offset == 0: // no row is from this partition
+		t.rows.SetOffset(f.Partition, to.Offset)
+		return nil
+	case isOnlyOutOfRange && to.Offset == from.Offset && from.Epoch != ident.NoEpoch:
+		// The current leader has the offset. The next fetch shows whether its log has diverged.
+		return nil
+	}
+	i.queries.SetUnreadable(storeID{Name: t.spec.Name})
+	t.mismatch = &globalMismatchError{at: from, reason: reason}
+	return errors.Join(t.mismatch, t.rows.Invalidate(ctx))
+}

@@ -1,0 +1,174 @@
+package taskrunner
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/streams/internal/cluster"
+	"github.com/moldau/moldau/streams/internal/cluster/memory"
+	"github.com/moldau/moldau/streams/internal/store"
+	"github.com/moldau/moldau/streams/state"
+)
+
+// globalRig has a global table of the topic shops. Keys are single letters, and go to the last
+// partition.
+type globalRig struct {
+	*testing.T
+	cluster   *memory.Cluster
+	engine    state.Engine
+	partition moldau.TopicPartition
+	instance  *Instance
+	converted int // the records that the current instance has read
+}
+
+// newGlobalRig returns a rig whose instance has loaded the keys a, b and c.
+func newGlobalRig(t *testing.T) *globalRig {
+	r := &globalRig{T: t, cluster: memory.New(), engine: state.NewMemory()}
+	r.createTopic(2)
+	r.produce("abc")
+	r.start()
+	return r
+}
+
+func (r *globalRig) noError(err error) {
+	r.Helper()
+	if err != nil {
+		r.Fatal(err)
+	}
+}
+
+func (r *globalRig) createTopic(partitions int32) {
+	r.cluster.DeleteTopic("shops")
+	r.noError(r.cluster.CreateTopics(r.Context(), []cluster.Topic{{Name: "shops", Partitions: partitions}}))
+	r.partition = moldau.TopicPartition{Topic: "shops", Partition: partitions - 1}
+}
+
+func (r *globalRig) produce(keys string) {
+	for _, key := range []byte(keys) {
+		b := record.NewBuilder(0 /* base offset */)
+		b.Add(record.Record{Key: []byte{key}, Value: []byte("v")})
+		batch, err := b.Build(nil /* codecs */)
+		r.noError(err)
+		batches := []cluster.Batch{{TopicPartition: r.partition, Records: batch}}
+		_, err = r.cluster.Produce(r.Context(), "" /* transactionalID */, batches)
+		r.noError(err)
+	}
+}
+
+func (r *globalRig) truncate() { r.noError(r.cluster.Truncate(r.partition, 1)) }
+
+// start replaces the instance, and keeps its state.
+func (r *globalRig) start() {
+	r.converted = 0
+	count := func(*record.Record) error {
+		r.converted++
+		return nil
+	}
+	plan := &Plan{Globals: []Global{{Topic: "shops", Store: StoreSpec{Name: "shops"}, Convert: count}}}
+	r.instance = New(r.cluster, plan, Config{Engine: r.engine})
+	r.noError(r.instance.globals.load(r.Context(), moldau.Timestamp(r.instance.now().UnixMilli())))
+}
+
+// expectKeys checks what a join would find.
+func (r *globalRig) expectKeys(want string) {
+	r.Helper()
+	rows := r.instance.globals.tables[0].rows.OpenReader(new(store.Pending))
+	var all [][]byte
+	for key := byte('a'); key <= 'z'; key++ {
+		all = append(all, []byte{key})
+	}
+	got := ""
+	r.noError(rows.GetMany(all, func(i int, _ []byte, _ moldau.Timestamp) { got += string(all[i]) }))
+	if got != want {
+		r.Errorf("the table has the keys %q, want %q", got, want)
+	}
+}
+
+// topicDamages are the ways in which the topic can cease to match the table, with the keys that it
+// then has.
+var topicDamages = map[string]struct {
+	apply func(*globalRig)
+	want  string
+}{
+	"truncated": {(*globalRig).truncate, "a"},
+	"truncated and grown": {func(r *globalRig) {
+		r.truncate()
+		r.produce("xyz")
+	}, "axyz"},
+	"recreated": {func(r *globalRig) {
+		r.createTopic(2)
+		r.produce("x")
+	}, "x"},
+	"recreated and grown": {func(r *globalRig) {
+		r.createTopic(2)
+		r.produce("wxyz")
+	}, "wxyz"},
+	"recreated with fewer partitions": {func(r *globalRig) {
+		r.createTopic(1)
+		r.produce("x")
+	}, "x"},
+	"unread records deleted": {func(r *globalRig) {
+		r.produce("d")
+		r.cluster.DeleteAllRecords()
+		r.produce("xy")
+	}, "xy"},
+}
+
+func TestGlobalTableStopsIfItsTopicNoLongerMatches(t *testing.T) {
+	t.Parallel()
+	for name, damage := range topicDamages {
+		t.Run(name, func(t *testing.T) {
+			r := newGlobalRig(t)
+			r.start() // the table is up to date, so this instance has read no batch
+			damage.apply(r)
+			err := r.instance.fetcher.fetchNow(t.Context())
+			if err == nil || cluster.IsRetriable(err) || !strings.Contains(err.Error(), "no longer matches") {
+				t.Fatalf("got the error %v, want one that stops the instance", err)
+			}
+			if _, err := r.instance.OpenSnapshot("shops", 0, true /* allowStale */); err == nil {
+				t.Error("the table can still be queried")
+			}
+			r.expectKeys("abc") // a task that has not stopped yet must not find a partial table
+			r.start()
+			r.expectKeys(damage.want)
+		})
+	}
+}
+
+func TestGlobalTableIsRebuiltIfItsTopicChangedWhileStopped(t *testing.T) {
+	t.Parallel()
+	for name, damage := range topicDamages {
+		t.Run(name, func(t *testing.T) {
+			r := newGlobalRig(t)
+			damage.apply(r)
+			r.start()
+			r.expectKeys(damage.want)
+		})
+	}
+}
+
+func TestGlobalTableSurvivesLeaderChanges(t *testing.T) {
+	t.Parallel()
+	r := newGlobalRig(t)
+	r.noError(r.cluster.Truncate(r.partition, 3)) // a new leader with all records
+	r.produce("d")
+	r.noError(r.instance.fetcher.fetchNow(t.Context()))
+
+	// A deposed leader responds, and then the current one lists the offsets.
+	outOfRange := &cluster.Fetched{TopicPartition: r.partition, Code: errcode.OffsetOutOfRange}
+	if err := r.instance.globals.handleFetch(t.Context(), outOfRange); err != nil && !cluster.IsRetriable(err) {
+		t.Fatal(err)
+	}
+	r.noError(r.instance.fetcher.fetchNow(t.Context()))
+	if r.converted != 4 {
+		t.Errorf("%d records were read, want 4", r.converted)
+	}
+	r.start()
+	r.expectKeys("abcd")
+	if r.converted != 0 {
+		t.Errorf("%d records were read again after a restart", r.converted)
+	}
+}
