@@ -1,11 +1,9 @@
 package taskrunner
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"runtime/debug"
-	"slices"
 	"strconv"
 
 	"github.com/moldau/moldau"
@@ -197,11 +195,6 @@ func (t *Task) handleFailure(in *Input) error {
 
 // errorHeaderPrefix starts the keys of the headers that describe the failure in a dead letter.
 const errorHeaderPrefix = "__streams.errors."
-
-func hasErrorHeaders(r *record.Record) bool {
-	isErrorHeader := func(h moldau.Header) bool { return bytes.HasPrefix(h.Key, []byte(errorHeaderPrefix)) }
-	return slices.ContainsFunc(r.Headers, isErrorHeader)
-}
 
 // newDeadLetter returns the failed record with added error headers, which have the same names as in
 // Kafka Streams (ST-105).

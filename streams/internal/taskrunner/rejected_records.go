@@ -17,6 +17,7 @@ func (w *Worker) flush() error {
 			return err
 		}
 		if len(rejected) == 0 {
+			w.deadLetters.clear()
 			return nil
 		}
 		// A rejected changelog record causes a rollback. Look for those first, or the failure
@@ -82,7 +83,7 @@ func (i *Instance) repartitionSource(topic string) *Source {
 // retried once without its value.
 func (w *Worker) handleRejected(r *producer.Rejected) error {
 	err := fmt.Errorf("record of %d bytes with key %.100q: %w", r.Size(), r.Record.Key, r.Err)
-	if w.deadLetterTopics[r.To.Topic] && hasErrorHeaders(&r.Record) { // a sink may write that topic too
+	if w.deadLetters.remove(r.To.Topic, &r.Record) {
 		if r.Record.Value == nil {
 			return fmt.Errorf("topic %s rejected a dead letter: %w", r.To.Topic, err)
 		}
@@ -129,10 +130,7 @@ func (w *Worker) sendDeadLetter(topic string, letter *record.Record) error {
 	if err != nil {
 		return errors.Join(errors.New("cannot write to the dead letter topic"), err)
 	}
-	if w.deadLetterTopics == nil {
-		w.deadLetterTopics = make(map[string]bool)
-	}
-	w.deadLetterTopics[topic] = true
+	w.deadLetters.add(topic, letter)
 	to.Send(letter)
 	return nil
 }

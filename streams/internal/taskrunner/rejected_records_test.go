@@ -16,16 +16,29 @@ func TestRejectedOutputToADeadLetterTopic(t *testing.T) {
 	i := New(memory.New(), &Plan{}, Config{})
 	i.setPartitionCount("errors", 1)
 	w := newWorker(t.Context(), i, "" /* transactionalID */)
-	w.deadLetterTopics = map[string]bool{"errors": true}
 	to := moldau.TopicPartition{Topic: "errors"}
 	output := record.Record{Key: []byte("k"), Value: []byte("v")}
 	cause := errors.New("too large")
-
-	if err := w.handleRejected(&producer.Rejected{To: to, Record: output, Err: cause}); !errors.Is(err, cause) {
-		t.Errorf("rejected output: got the error %v, want %v", err, cause)
+	reject := func(r record.Record) error {
+		return w.handleRejected(&producer.Rejected{To: to, Record: r, Err: cause})
 	}
 	letter := newDeadLetter(Failure{Raw: &output, Err: cause})
-	if err := w.handleRejected(&producer.Rejected{To: to, Record: *letter, Err: cause}); err != nil {
+	if err := w.sendDeadLetter(to.Topic, letter); err != nil {
+		t.Fatal(err)
+	}
+
+	if err := reject(output); !errors.Is(err, cause) {
+		t.Errorf("rejected output: got the error %v, want %v", err, cause)
+	}
+	// A topology that reads dead letters passes their headers on.
+	derived := record.Record{Key: []byte("k"), Value: []byte("other"), Headers: letter.Headers}
+	if err := reject(derived); !errors.Is(err, cause) {
+		t.Errorf("rejected output with error headers: got the error %v, want %v", err, cause)
+	}
+	if err := reject(letter.Clone()); err != nil {
 		t.Errorf("rejected dead letter: %v", err)
+	}
+	if err := reject(letter.Clone()); !errors.Is(err, cause) {
+		t.Errorf("rejected copy of the dead letter: got the error %v, want %v", err, cause)
 	}
 }

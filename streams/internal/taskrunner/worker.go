@@ -40,9 +40,9 @@ type Worker struct {
 	caches        []registeredCache // of all tasks, sorted so that writes are in key order; nil if outdated
 
 	// The output topics.
-	topics           map[string]*Topic
-	outputGrowths    int64 // the value of Instance.outputGrowths that topics reflects
-	deadLetterTopics map[string]bool
+	topics        map[string]*Topic
+	outputGrowths int64 // the value of Instance.outputGrowths that topics reflects
+	deadLetters   sentDeadLetters
 
 	// The state of failed tasks, which survives rollbacks.
 	searches map[TaskID]*poisonRecordSearch // for a record that made a commit fail
