@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -17,6 +18,7 @@ func newPostgresSink(c *cli) *cobra.Command {
 	var options sink.Options
 	var topics []string
 	var envelope string
+	var timeUnits []string
 	cmd := &cobra.Command{
 		Use:   "sink NAME",
 		Short: "Write topics to PostgreSQL tables, exactly once",
@@ -37,6 +39,12 @@ copies with the same NAME stand by.`,
 				return err
 			}
 			options.IsDebezium = envelope == "debezium"
+			if len(timeUnits) > 0 && !options.IsDebezium {
+				return usagef("--time-units needs --envelope debezium")
+			}
+			if options.TimeUnits, err = parseTimeUnits(timeUnits); err != nil {
+				return err
+			}
 			options.Schemas = func(ctx context.Context) recordjson.Schemas { return c.schemas(ctx) }
 			runner, err := c.newRunner(admin.ConnectorSink, args[0], common)
 			if err != nil {
@@ -58,6 +66,8 @@ copies with the same NAME stand by.`,
 	flags.StringSliceVar(&topics, "topics", nil, "topics to write, each as TOPIC or TOPIC=TABLE")
 	common.add(cmd)
 	flags.Var(newEnumFlag(&envelope, "none", "none", "debezium"), "envelope", "what surrounds the row in a value")
+	flags.StringSliceVar(&timeUnits, "time-units", nil,
+		"units of Debezium's times in records without a schema, each as [TOPIC.]FIELD=UNIT with days, ms, us or ns")
 	flags.BoolVar(&options.DeadLetters, "dead-letters", false,
 		"put bad records into the table moldau_dead_letters instead of stopping")
 	flags.BoolVar(&options.AllowRounding, "allow-rounding", false, "let columns round numbers and times")
@@ -68,6 +78,19 @@ copies with the same NAME stand by.`,
 		"skip tombstones for tables without a primary key")
 	flags.StringVar(&options.Schema, "offsets-schema", "public", "schema of moldau_offsets and moldau_dead_letters")
 	return cmd
+}
+
+func parseTimeUnits(entries []string) (map[string]time.Duration, error) {
+	units := map[string]time.Duration{}
+	for _, entry := range entries {
+		field, name, _ := strings.Cut(entry, "=")
+		unit, err := sink.ParseTimeUnit(name)
+		if err != nil {
+			return nil, usagef("--time-units %s: %v", entry, err)
+		}
+		units[field] = unit
+	}
+	return units, nil
 }
 
 func parseRoutes(topics []string) ([]sink.Route, error) {

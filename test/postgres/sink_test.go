@@ -328,11 +328,38 @@ func TestSinkReadsDebeziumEvents(t *testing.T) {
 		`{"after":{"id":5,"z":["+12026-01-01T00:00:00Z","-0043-03-15T12:00:00Z","-infinity"]},"op":"c"}`,
 	)
 	r.startSink().awaitStop("--envelope debezium")
-	r.startSink("--envelope", "debezium", "--dead-letters")
+	r.startSink("--envelope", "debezium", "--dead-letters").awaitStop("--time-units")
+	r.startSink("--envelope", "debezium", "--dead-letters", "--time-units", "a=us,b=ms,c=us")
 	r.await("SELECT record_offset FROM moldau_dead_letters ORDER BY 1", "6\n7\n8")
 	r.await(allRows, `1|0001-12-31 BC|2026-01-01 00:00:00.000001|2026-01-01 00:00:00.001|01:00:00.000001|NULL|NULL
 4|infinity|infinity|-infinity|NULL|NULL|NULL
 5|NULL|NULL|NULL|NULL|NULL|{"12026-01-01 00:00:00+00","0044-03-15 12:00:00+00 BC",-infinity}`)
+}
+
+// The unit of a number does not follow from the precision of its column.
+func TestSinkReadsTimeUnitsFromSchemas(t *testing.T) {
+	t.Parallel()
+	broker, url, _ := subject.StartWithHTTPAPIs(t, quickBroker()...)
+	const table = "CREATE TABLE t (id int PRIMARY KEY, a time(0), b time, c timestamp, d interval)"
+	r := newSinkRigOn(newRigOn(t, broker.Address, sharedServer(t)), table)
+	registry, err := sr.NewClient(sr.URLs(url))
+	r.noError(err)
+	const avro = `{"type":"record","name":"Envelope","fields":[
+		{"name":"before","type":["null",{"type":"record","name":"Value","fields":[{"name":"id","type":"int"},
+			{"name":"b","type":["null",{"type":"int","connect.name":"io.debezium.time.Time"}]}]}]},
+		{"name":"after","type":["null","Value"]},{"name":"op","type":"string"}]}`
+	created, err := registry.CreateSchema(t.Context(), "a", sr.Schema{Schema: avro})
+	r.noError(err)
+	r.produce(
+		`{"schema":{"type":"struct","fields":[{"field":"after","type":"struct","fields":[
+			{"field":"a","type":"int64","name":"io.debezium.time.MicroTime"},
+			{"field":"c","type":"int64","name":"io.debezium.time.NanoTimestamp"},
+			{"field":"d","type":"int64","name":"io.debezium.time.MicroTime"}]}]},
+		"payload":{"after":{"id":1,"a":60000000,"c":1767225600000001000,"d":-3020399500000},"op":"c"}}`,
+		string([]byte{0, 0, 0, 0, byte(created.ID)})+"\x00\x02\x04\x02\x0a\x02c", // id is 2, and b is 5
+	)
+	r.startSink("--envelope", "debezium")
+	r.await(allRows, "1|00:01:00|NULL|2026-01-01 00:00:00.000001|-838:59:59.5\n2|NULL|00:00:00.005|NULL|NULL")
 }
 
 func TestSinkCheckPrintsFixes(t *testing.T) {

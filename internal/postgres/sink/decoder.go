@@ -37,6 +37,14 @@ type decoder struct {
 	options *Options
 	schemas recordjson.Schemas
 	json    jsontext.Decoder
+
+	unitsBySchema map[schema]map[string]timeUnit // the cache of schemaUnits
+}
+
+// document is a key, a value or a row as JSON.
+type document struct {
+	json   []byte
+	schema schema
 }
 
 // decode returns a *badRecord error if the record does not fit the table. badf creates one from a
@@ -60,7 +68,7 @@ func (d *decoder) decode(ctx context.Context, r *kgo.Record) (change, error) {
 	isSet := make([]bool, len(d.table.columns))
 	// A deletion takes its primary key from the record's key. The old row in a Debezium event may
 	// be incomplete, so it is used only if the record has no key.
-	if !c.isDeletion || (r.Key == nil && row != nil) {
+	if !c.isDeletion || (r.Key == nil && row.json != nil) {
 		if err := d.setFields(&c, isSet, row, c.isDeletion /* onlyKey */); err != nil {
 			return c, err
 		}
@@ -79,7 +87,7 @@ func (d *decoder) decode(ctx context.Context, r *kgo.Record) (change, error) {
 }
 
 // toJSON converts a key or value that has a schema ID, and returns any other unchanged.
-func (d *decoder) toJSON(ctx context.Context, r *kgo.Record, isKey bool) ([]byte, error) {
+func (d *decoder) toJSON(ctx context.Context, r *kgo.Record, isKey bool) (document, error) {
 	data, part := r.Value, "value"
 	if isKey {
 		data, part = r.Key, "key"
@@ -90,26 +98,26 @@ func (d *decoder) toJSON(ctx context.Context, r *kgo.Record, isKey bool) ([]byte
 	}
 	c := serde.Context{Topic: r.Topic, Key: isKey, Headers: &headers}
 	if _, hasSchema := registry.SchemaIDOf(c, data); data == nil || !hasSchema {
-		return data, nil
+		return document{json: data}, nil
 	}
 	converted, err := d.schemas.ToJSON(ctx, c, data)
 	switch {
 	case errors.Is(err, recordjson.ErrNoRegistry):
-		return nil, postgres.Stopf("Name the registry with --registry URL.",
+		return document{}, postgres.Stopf("Name the registry with --registry URL.",
 			"the %s at offset %d of %s-%d: %v", part, r.Offset, r.Topic, r.Partition, err)
 	case errors.Is(err, serde.ErrTemporary) || ctx.Err() != nil:
-		return nil, fmt.Errorf("ask the schema registry: %w", cmp.Or(err, ctx.Err()))
+		return document{}, fmt.Errorf("ask the schema registry: %w", cmp.Or(err, ctx.Err()))
 	case err != nil:
-		return nil, badf("Check that --registry names the registry of the producer.",
+		return document{}, badf("Check that --registry names the registry of the producer.",
 			"the %s cannot be decoded: %v", part, err)
 	}
-	return converted.JSON, nil
+	return document{json: converted.JSON, schema: schema{text: converted.Schema.Text}}, nil
 }
 
 // setFields sets the columns that a JSON object has fields for. With onlyKey, it sets only the missing
 // columns of the primary key.
-func (d *decoder) setFields(c *change, isSet []bool, object []byte, onlyKey bool) error {
-	return d.eachField(object, func(name string, value jsontext.Value) (err error) {
+func (d *decoder) setFields(c *change, isSet []bool, object document, onlyKey bool) error {
+	return d.eachField(object.json, func(name string, value jsontext.Value) (err error) {
 		i, isColumn := d.table.byName[name]
 		switch {
 		case slices.Contains(d.options.IgnoreFields, name):
@@ -126,11 +134,29 @@ func (d *decoder) setFields(c *change, isSet []bool, object []byte, onlyKey bool
 				"the column %s is GENERATED ALWAYS, so the field cannot be written", name)
 		}
 		isSet[i] = true
-		if c.texts[i], err = d.table.columns[i].inputText(value, d.options.IsDebezium); err != nil {
-			return badf("", "the field %q: %v", name, err)
-		}
-		return nil
+		c.texts[i], err = d.fieldText(c.record, object, &d.table.columns[i], value)
+		return err
 	})
+}
+
+// fieldText converts the value of a field of object, which is a part of r, for its column.
+func (d *decoder) fieldText(r *kgo.Record, object document, to *column, value jsontext.Value) ([]byte, error) {
+	e := encoding{isDebezium: d.options.IsDebezium}
+	if e.isDebezium && to.isTemporal() {
+		e.unit = d.unitOf(r.Topic, object, to)
+	}
+	text, err := to.inputText(value, e)
+	if errors.Is(err, errNoUnit) {
+		remedy := "Name the unit of each such field, as in --time-units " + to.Name + "=us. By default, Debezium " +
+			"uses ms if the source column has up to 3 fractional digits, us for up to 6, and ns for more. " +
+			"It uses us for an interval and for any TIME of MySQL."
+		return nil, postgres.Stopf(remedy, "the field %q at offset %d of %s-%d: %v",
+			to.Name, r.Offset, r.Topic, r.Partition, err)
+	}
+	if err != nil {
+		return nil, badf("", "the field %q: %v", to.Name, err)
+	}
+	return text, nil
 }
 
 // eachField rejects anything but one valid object with distinct names.
@@ -172,13 +198,13 @@ func (d *decoder) completeKey(ctx context.Context, c *change, isSet []bool) erro
 		if err != nil {
 			return err
 		}
-		if bytes.HasPrefix(bytes.TrimSpace(key), []byte("{")) {
+		if bytes.HasPrefix(bytes.TrimSpace(key.json), []byte("{")) {
 			if d.options.IsDebezium {
-				key = withoutSchema(key)
+				key = unwrap(key)
 			}
 			err = d.setFields(c, isSet, key, true /* onlyKey */)
 		} else if len(d.table.key) == 1 {
-			c.texts[d.table.key[0]], err = d.scalarKey(key)
+			c.texts[d.table.key[0]], err = d.scalarKey(key.json)
 			isSet[d.table.key[0]] = true
 		}
 		if err != nil {
@@ -230,10 +256,10 @@ func (d *decoder) fieldsBeyondKey(ctx context.Context, r *kgo.Record) (extra []s
 		return nil, err
 	}
 	if d.options.IsDebezium {
-		key = withoutSchema(key)
+		key = unwrap(key)
 	}
 	keyColumns := 0
-	err = d.eachField(key, func(name string, _ jsontext.Value) error {
+	err = d.eachField(key.json, func(name string, _ jsontext.Value) error {
 		i, isColumn := d.table.byName[name]
 		isIgnored := slices.Contains(d.options.IgnoreFields, name) || slices.Contains(d.options.IgnoreKeyFields, name)
 		if isColumn && d.table.columns[i].isKey() {
@@ -257,7 +283,7 @@ func (d *decoder) scalarKey(key []byte) ([]byte, error) {
 	if value := jsontext.Value(key); value.Kind() != '"' || !value.IsValid() {
 		return key, nil
 	}
-	text, err := d.table.columns[d.table.key[0]].inputText(bytes.TrimSpace(key), false /* isDebezium */)
+	text, err := d.table.columns[d.table.key[0]].inputText(bytes.TrimSpace(key), encoding{})
 	if err != nil {
 		return nil, badf("", "the key: %v", err)
 	}
@@ -265,28 +291,30 @@ func (d *decoder) scalarKey(key []byte) ([]byte, error) {
 }
 
 // openEnvelope returns the new row of a Debezium change event, or the old row of a deletion.
-func openEnvelope(value []byte) (row []byte, isDeletion bool, err error) {
+func openEnvelope(value document) (row document, isDeletion bool, err error) {
 	var event struct {
 		Op            string
 		Before, After json.RawMessage
 	}
-	if err := json.Unmarshal(withoutSchema(value), &event); err != nil {
-		return nil, false, badf("", "it is not a change event: %v", err)
+	value = unwrap(value)
+	if err := json.Unmarshal(value.json, &event); err != nil {
+		return document{}, false, badf("", "it is not a change event: %v", err)
 	}
+	rowSchema := schema{text: value.schema.text, isOfEnvelope: true}
 	switch event.Op {
 	case "r", "c", "u": // read by a snapshot, created, updated
-		return event.After, false, nil
+		return document{json: event.After, schema: rowSchema}, false, nil
 	case "d":
-		return event.Before, true, nil
+		return document{json: event.Before, schema: rowSchema}, true, nil
 	}
-	return nil, false, badf("", "the change event has the operation %q, and not r, c, u or d", event.Op)
+	return document{}, false, badf("", "the change event has the operation %q, and not r, c, u or d", event.Op)
 }
 
-// withoutSchema removes the wrapper that Kafka Connect's JSON converter adds by default.
-func withoutSchema(data []byte) []byte {
+// unwrap separates the payload from the schema, which Kafka Connect's JSON converter adds by default.
+func unwrap(data document) document {
 	var wrapper struct{ Schema, Payload json.RawMessage }
-	if json.Unmarshal(data, &wrapper) != nil || wrapper.Schema == nil || wrapper.Payload == nil {
+	if json.Unmarshal(data.json, &wrapper) != nil || wrapper.Schema == nil || wrapper.Payload == nil {
 		return data
 	}
-	return wrapper.Payload
+	return document{json: wrapper.Payload, schema: schema{text: string(wrapper.Schema)}}
 }

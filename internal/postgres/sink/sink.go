@@ -58,6 +58,9 @@ type Options struct {
 	IgnoreDeletions bool     // skip deletions for tables without a primary key
 	IgnoreFields    []string // fields that are not written
 	IgnoreKeyFields []string // fields of the records' keys that the primary key may lack
+	// TimeUnits has the units of Debezium's numbers for dates, times and intervals, by FIELD or
+	// TOPIC.FIELD. A unit in the record's schema takes precedence.
+	TimeUnits map[string]time.Duration
 }
 
 // Sink is one copy of a sink connector.

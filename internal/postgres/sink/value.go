@@ -19,12 +19,18 @@ import (
 // arrayDimensionsMax is PostgreSQL's limit.
 const arrayDimensionsMax = 6
 
+// encoding says how a producer has written a value.
+type encoding struct {
+	isDebezium bool
+	unit       timeUnit // of a number for a temporal column
+}
+
 // inputText converts a valid JSON value to the input syntax of the column's type. It returns nil
 // for NULL. A string is taken to be in that syntax already, and PostgreSQL decides whether it fits.
 // The Kind of a JSON value is 'n' for null, '0' for a number, and otherwise its first character.
-func (c *column) inputText(value jsontext.Value, isDebezium bool) ([]byte, error) {
+func (c *column) inputText(value jsontext.Value, e encoding) ([]byte, error) {
 	if !c.IsArray || value.Kind() == 'n' {
-		return c.scalarText(value, isDebezium)
+		return c.scalarText(value, e)
 	}
 	if value.Kind() == '"' {
 		return unquote(value)
@@ -32,10 +38,10 @@ func (c *column) inputText(value jsontext.Value, isDebezium bool) ([]byte, error
 	if value.Kind() != '[' {
 		return nil, errors.New("the column is an array, and the value is not")
 	}
-	return c.appendArray(nil, value, isDebezium, 1 /* dimension */)
+	return c.appendArray(nil, value, e, 1 /* dimension */)
 }
 
-func (c *column) appendArray(text []byte, array jsontext.Value, isDebezium bool, dimension int) ([]byte, error) {
+func (c *column) appendArray(text []byte, array jsontext.Value, e encoding, dimension int) ([]byte, error) {
 	if dimension > arrayDimensionsMax {
 		return nil, fmt.Errorf("the array has more than %d dimensions", arrayDimensionsMax)
 	}
@@ -48,11 +54,11 @@ func (c *column) appendArray(text []byte, array jsontext.Value, isDebezium bool,
 		}
 		element := jsontext.Value(elements[i])
 		if element.Kind() == '[' {
-			text, err = c.appendArray(text, element, isDebezium, dimension+1)
+			text, err = c.appendArray(text, element, e, dimension+1)
 			continue
 		}
 		var scalar []byte
-		scalar, err = c.scalarText(element, isDebezium)
+		scalar, err = c.scalarText(element, e)
 		text = appendElement(text, scalar)
 	}
 	return append(text, '}'), err
@@ -72,15 +78,15 @@ func appendElement(text, element []byte) []byte {
 	return append(text, '"')
 }
 
-func (c *column) scalarText(value jsontext.Value, isDebezium bool) ([]byte, error) {
+func (c *column) scalarText(value jsontext.Value, e encoding) ([]byte, error) {
 	switch kind := value.Kind(); {
 	case kind == 'n':
 		return nil, nil
 	case kind == '0' && c.isTemporal():
-		if !isDebezium {
+		if !e.isDebezium {
 			return nil, errors.New("a number has no unit, so a date, a time or an interval must be a string")
 		}
-		return c.debeziumTime(value)
+		return c.debeziumTime(value, e.unit)
 	case kind != '"':
 		return bytes.Clone(value), nil
 	}
@@ -94,10 +100,10 @@ func (c *column) scalarText(value jsontext.Value, isDebezium bool) ([]byte, erro
 			return nil, errors.New(`bytes must be in base64, or in hex after \x`)
 		}
 	}
-	if isDebezium && string(text) == "__debezium_unavailable_value" {
+	if e.isDebezium && string(text) == "__debezium_unavailable_value" {
 		return nil, errors.New("it is Debezium's placeholder; give the source table REPLICA IDENTITY FULL")
 	}
-	if isDebezium && c.BuiltInName == "timestamptz" {
+	if e.isDebezium && c.BuiltInName == "timestamptz" {
 		return withoutSignedYear(text), nil
 	}
 	if c.BuiltInName == "bytea" && !isHex {
@@ -136,66 +142,86 @@ func withoutSignedYear(text []byte) []byte {
 	return bytes.TrimPrefix(text, []byte("+"))
 }
 
-// debeziumTime converts a number from Debezium: days for a date, and otherwise microseconds. Like
-// Debezium, it uses milliseconds for a time or a timestamp with at most three fractional digits.
-func (c *column) debeziumTime(value jsontext.Value) ([]byte, error) {
+// errNoUnit is not the fault of one record, because the others of its topic lack the unit too.
+var errNoUnit = errors.New("it is a number, and the record has no schema that names its unit")
+
+// debeziumTime converts a number from Debezium. If it is more precise than the column, so is the text.
+func (c *column) debeziumTime(value jsontext.Value, unit timeUnit) ([]byte, error) {
 	n, err := strconv.ParseInt(string(value), 10, 64)
 	if err != nil {
 		return nil, errors.New("a time must be an integer or a string")
 	}
+	hasZone := c.BuiltInName == "timestamptz" || c.BuiltInName == "timetz"
 	switch {
-	case c.BuiltInName == "interval":
-		return fmt.Appendf(nil, "%d microseconds", n), nil
-	case c.BuiltInName == "time":
-		return c.debeziumTimeOfDay(n)
-	case c.BuiltInName == "date" && n == postgres.DebeziumInfiniteDate:
-		return []byte("infinity"), nil
-	case c.BuiltInName == "date" && n == postgres.DebeziumMinusInfiniteDate:
-		return []byte("-infinity"), nil
-	case c.BuiltInName == "date" && n == int64(int32(n)):
-		return formatTime(time.Unix(n*24*60*60, 0), "-01-02"), nil
-	case c.BuiltInName != "timestamp":
-		return nil, errors.New("this number is not a value of type " + c.UnboundedType)
-	case n == postgres.DebeziumInfiniteMillis || n == math.MaxInt64:
-		return []byte("infinity"), nil
-	case n == postgres.DebeziumMinusInfiniteMillis || n == math.MinInt64:
-		return []byte("-infinity"), nil
+	case hasZone:
+		return nil, errors.New("a number has no time zone, so it is not a value of type " + c.UnboundedType)
+	case unit == timeUnit{}:
+		return nil, errNoUnit
+	case unit.isSinceEpoch != c.isSinceEpoch():
+		return nil, errors.New("by its schema, this number is not a value of type " + c.UnboundedType)
+	case !unit.isSinceEpoch:
+		return durationText(n, unit.length), nil
+	case unit.length == day:
+		return dateText(n)
 	}
-	t := time.UnixMicro(n)
-	// Detect a number in the wrong unit. The milliseconds of the years 1973 to 2286, 1e11 to 1e13,
-	// would be read as microseconds in early 1970. A whole second there is accepted, because
-	// misread milliseconds rarely yield one. Microseconds would be read as milliseconds after the
-	// year 9999.
-	hasOtherUnit := n >= 1e11 && n < 1e13 && t.Nanosecond() != 0
-	if c.hasMilliseconds() {
-		t = time.UnixMilli(n)
-		hasOtherUnit = t.UTC().Year() > 9999
-	}
-	if hasOtherUnit {
-		return nil, errOtherUnit
-	}
-	return formatTime(t, "-01-02 15:04:05.999999"), nil
+	return timestampText(n, unit)
 }
 
-func (c *column) debeziumTimeOfDay(n int64) ([]byte, error) {
-	const millisecond, second, minute, hour = 1e3, 1e6, 60e6, 3600e6 // in microseconds
-	if c.hasMilliseconds() {
-		if n < 0 || n > 24*hour/millisecond {
-			return nil, errNotMilliseconds
-		}
-		n *= millisecond
+// isSinceEpoch reports whether a number for the column is a date or a timestamp.
+func (c *column) isSinceEpoch() bool { return c.BuiltInName == "date" || c.BuiltInName == "timestamp" }
+
+// durationText returns hours, minutes and seconds, which is the syntax of a time and of an interval.
+func durationText(n int64, unit time.Duration) []byte {
+	if unit == day {
+		return fmt.Appendf(nil, "%d days", n)
 	}
-	return fmt.Appendf(nil, "%02d:%02d:%02d.%06d", n/hour, n/minute%60, n/second%60, n%second), nil
+	sign := ""
+	magnitude := uint64(n)
+	if n < 0 {
+		sign = "-"
+		magnitude = -magnitude
+	}
+	perSecond := uint64(time.Second / unit)
+	seconds := magnitude / perSecond
+	nanoseconds := magnitude % perSecond * uint64(unit)
+	return fmt.Appendf(nil, "%s%02d:%02d:%02d.%09d", sign, seconds/3600, seconds/60%60, seconds%60, nanoseconds)
 }
 
-var errOtherUnit = errors.New("the number has another unit; give the column the precision that it has in the source")
+func dateText(days int64) ([]byte, error) {
+	switch {
+	case days == postgres.DebeziumInfiniteDate:
+		return []byte("infinity"), nil
+	case days == postgres.DebeziumMinusInfiniteDate:
+		return []byte("-infinity"), nil
+	case days != int64(int32(days)):
+		return nil, errors.New("the number is too large for days; name its unit with --time-units")
+	}
+	return formatTime(time.Unix(days*24*60*60, 0), "-01-02"), nil
+}
 
-// Some of Debezium's connectors and modes send microseconds for a time of any precision.
-var errNotMilliseconds = errors.New("the number is not a time of day in milliseconds; if the source sends " +
-	"microseconds, as MySQL and time.precision.mode=adaptive_time_microseconds do, give the column the type time(6)")
+func timestampText(n int64, unit timeUnit) ([]byte, error) {
+	switch n {
+	case postgres.DebeziumInfiniteMillis, math.MaxInt64:
+		return []byte("infinity"), nil
+	case postgres.DebeziumMinusInfiniteMillis, math.MinInt64:
+		return []byte("-infinity"), nil
+	}
+	perSecond := int64(time.Second / unit.length)
+	t := time.Unix(n/perSecond, n%perSecond*int64(unit.length)).UTC()
+	if unit.isDeclared && seemsMisread(t, unit.length) {
+		return nil, errors.New("the number seems to have another unit than --time-units says")
+	}
+	return formatTime(t, "-01-02 15:04:05.999999999"), nil
+}
 
-// hasMilliseconds reports whether a time or a timestamp has at most three fractional digits.
-func (c *column) hasMilliseconds() bool { return c.Modifier >= 0 && c.Modifier <= 3 }
+// seemsMisread reports whether t is what a number yields in the wrong unit. One that is too large
+// gives a year after 9999. One that is too small turns the years 1973 to 2286 into early 1970, and
+// rarely into a whole second.
+func seemsMisread(t time.Time, unit time.Duration) bool {
+	isInEarly1970 := t.Unix() >= 1e5 && t.Unix() < 1e7
+	mayBeTooSmall := unit < time.Millisecond && isInEarly1970 && t.Nanosecond() != 0
+	return t.Year() > 9999 || mayBeTooSmall
+}
 
 // formatTime writes the year as PostgreSQL counts it, and the rest in the given layout.
 func formatTime(t time.Time, layout string) []byte {

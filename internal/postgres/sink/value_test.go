@@ -1,28 +1,114 @@
 package sink
 
 import (
+	"fmt"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/postgres"
 )
 
-func TestDebeziumTimeHasTheUnitOfItsPrecision(t *testing.T) {
+// newTimeDecoder returns a decoder of change events for a table with the one column c.
+func newTimeDecoder(typeName string, precision int32) *decoder {
+	c := column{field: field{Name: "c", BuiltInName: typeName, Modifier: precision, BaseDelimiter: ","}}
+	return &decoder{
+		table:   &table{columns: []column{c}, byName: map[string]int{"c": 0}},
+		options: &Options{IsDebezium: true},
+	}
+}
+
+// changeEvent returns an event with a value for c. It has a schema unless logicalType is empty.
+func changeEvent(logicalType, value string) *kgo.Record {
+	event := fmt.Sprintf(`{"after":{"c":%s},"source":{"connector":"mysql"},"op":"c"}`, value)
+	if logicalType != "" {
+		const wrapper = `{"schema":{"fields":[{"field":"after","fields":[{"field":"c","name":%q}]}]},"payload":%s}`
+		event = fmt.Sprintf(wrapper, logicalType, event)
+	}
+	return &kgo.Record{Topic: "t", Value: []byte(event)}
+}
+
+func TestTimeHasTheUnitOfItsSchema(t *testing.T) {
+	const debezium, connect = "io.debezium.time.", "org.apache.kafka.connect.data."
 	for _, c := range []struct {
-		precision    int32
-		number, want string // want is empty for an error
+		column, logicalType, number string
+		want                        string // empty for a bad record
 	}{
-		{-1, "43200500000", "12:00:00.500000"},
-		{4, "43200500000", "12:00:00.500000"},
-		{3, "43200500", "12:00:00.500000"},
-		{0, "86400000", "24:00:00.000000"},
-		{3, "43200500000", ""},
+		{"time", debezium + "MicroTime", "60000000", "00:01:00.000000000"},
+		{"time", debezium + "Time", "43200500", "12:00:00.500000000"},
+		{"time", debezium + "NanoTime", "1000", "00:00:00.000001000"},
+		{"time", connect + "Time", "86400000", "24:00:00.000000000"},
+		{"interval", debezium + "MicroDuration", "-3600000001", "-01:00:00.000001000"},
+		{"interval", connect + "Time", "1", "00:00:00.001000000"},
+		{"timestamp", debezium + "Timestamp", "1000", "1970-01-01 00:00:01"},
+		{"timestamp", debezium + "MicroTimestamp", "1000", "1970-01-01 00:00:00.001"},
+		{"timestamp", debezium + "NanoTimestamp", "-1", "1969-12-31 23:59:59.999999999"},
+		{"timestamp", debezium + "Date", "1", "1970-01-02"},
+		{"date", debezium + "Timestamp", "86400000", "1970-01-02 00:00:00"},
+		{"date", "", "1", "1970-01-02"},
+		{"date", "", "1767225600000", ""},
+		{"timestamp", debezium + "MicroTime", "1", ""},
+		{"time", debezium + "Timestamp", "1", ""},
+		{"timestamptz", debezium + "Timestamp", "1", ""},
 	} {
-		col := column{field: field{BuiltInName: "time", Modifier: c.precision}}
-		got, err := col.debeziumTime([]byte(c.number))
-		if string(got) != c.want || (err != nil) != (c.want == "") {
-			t.Errorf("%s as time(%d): got %q, %v, want %q", c.number, c.precision, got, err, c.want)
+		for _, precision := range []int32{-1, 3} {
+			got, err := newTimeDecoder(c.column, precision).decode(t.Context(), changeEvent(c.logicalType, c.number))
+			if string(got.texts[0]) != c.want || (asBadRecord(err) != nil) != (c.want == "") {
+				t.Errorf("%+v with the precision %d: got %q, %v", c, precision, got.texts[0], err)
+			}
 		}
-		if err != nil && !strings.Contains(err.Error(), "time(6)") {
-			t.Errorf("%s as time(%d): the error has no remedy: %v", c.number, c.precision, err)
+	}
+}
+
+func TestTimeWithoutAUnitStopsTheSink(t *testing.T) {
+	for _, column := range []string{"time", "timestamp", "interval"} {
+		_, err := newTimeDecoder(column, 3).decode(t.Context(), changeEvent("", "60000000"))
+		if !postgres.IsPermanent(err) || asBadRecord(err) != nil || !strings.Contains(err.Error(), `"c"`) {
+			t.Errorf("%s: got the error %v", column, err)
 		}
+	}
+}
+
+func TestTimeUnitsOfTheOptions(t *testing.T) {
+	d := newTimeDecoder("time", 3)
+	expect := func(r *kgo.Record, want string) {
+		t.Helper()
+		if got, err := d.decode(t.Context(), r); err != nil || string(got.texts[0]) != want {
+			t.Errorf("got %q, %v, want %q", got.texts[0], err, want)
+		}
+	}
+	d.options.TimeUnits = map[string]time.Duration{"c": time.Microsecond, "other.c": time.Nanosecond}
+	expect(changeEvent("", "1000"), "00:00:00.001000000")
+	expect(changeEvent("io.debezium.time.Time", "1000"), "00:00:01.000000000")
+	d.options.TimeUnits["t.c"] = time.Millisecond
+	expect(changeEvent("", "1000"), "00:00:01.000000000")
+	d.table.columns[0].IsArray = true
+	expect(changeEvent("", "[1000,null]"), `{"00:00:01.000000000",NULL}`)
+}
+
+func TestTimestampInAnotherUnitThanDeclaredIsABadRecord(t *testing.T) {
+	for number, unit := range map[string]time.Duration{
+		"1767225600001":    time.Microsecond,
+		"1767225600000001": time.Millisecond,
+		"1767225600000002": time.Nanosecond,
+	} {
+		d := newTimeDecoder("timestamp", -1)
+		d.options.TimeUnits = map[string]time.Duration{"c": unit}
+		if got, err := d.decode(t.Context(), changeEvent("", number)); asBadRecord(err) == nil {
+			t.Errorf("%s in units of %v: got %q, %v", number, unit, got.texts[0], err)
+		}
+	}
+}
+
+func TestTimeInAKeyHasTheUnitOfTheKeysSchema(t *testing.T) {
+	d := newTimeDecoder("timestamp", -1)
+	d.table.columns[0].KeyEquals = "="
+	d.table.key = []int{0}
+	const key = `{"schema":{"fields":[{"field":"c","name":"io.debezium.time.Timestamp"}]},"payload":{"c":1000}}`
+	got, err := d.decode(t.Context(), &kgo.Record{Key: []byte(key)})
+	if err != nil || string(got.texts[0]) != "1970-01-01 00:00:01" {
+		t.Errorf("got %q, %v", got.texts[0], err)
 	}
 }

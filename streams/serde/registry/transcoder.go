@@ -55,6 +55,7 @@ type Transcoded struct {
 	JSON     []byte
 	Type     string // AVRO, PROTOBUF or JSON
 	SchemaID string // a number or a GUID
+	Schema   Schema // with which the data was written; its references must not be modified
 	Message  string // the full name of a Protobuf message
 }
 
@@ -90,7 +91,7 @@ func (t *Transcoder) ToJSON(ctx context.Context, c serde.Context, b []byte) (Tra
 	if err != nil {
 		return Transcoded{}, err
 	}
-	result := Transcoded{Type: codec.kind.String(), SchemaID: id.String()}
+	result := Transcoded{Type: codec.kind.String(), SchemaID: id.String(), Schema: codec.schema}
 	if result.JSON, result.Message, err = codec.ToJSON(payload); err != nil {
 		return result, fmt.Errorf("read data of schema %v: %w", id, err)
 	}

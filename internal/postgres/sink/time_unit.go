@@ -1,0 +1,164 @@
+package sink
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"time"
+)
+
+// Debezium writes most dates, times and intervals as numbers. Their unit depends on the type in the
+// source database, on the connector and on its time.precision.mode. An event names only the
+// connector, and the sink's column may have any precision. The unit therefore comes from the
+// record's schema or from the user, and is never guessed.
+
+// timeUnit says what a number counts. It is zero if that is unknown.
+type timeUnit struct {
+	length time.Duration
+	// isSinceEpoch is true for a date or a timestamp, and false for a time of day or an interval.
+	isSinceEpoch bool
+	// isDeclared means that the user has named the unit, and may be mistaken.
+	isDeclared bool
+}
+
+const day = 24 * time.Hour
+
+// ParseTimeUnit reads a value of Options.TimeUnits.
+func ParseTimeUnit(name string) (time.Duration, error) {
+	switch name {
+	case "days":
+		return day, nil
+	case "ms":
+		return time.Millisecond, nil
+	case "us":
+		return time.Microsecond, nil
+	case "ns":
+		return time.Nanosecond, nil
+	}
+	return 0, fmt.Errorf("the unit %q is not days, ms, us or ns", name)
+}
+
+// unitOfLogicalType returns the unit of a logical type of Debezium or Kafka Connect.
+func unitOfLogicalType(name string) timeUnit {
+	switch name {
+	case "io.debezium.time.Date", "org.apache.kafka.connect.data.Date":
+		return timeUnit{length: day, isSinceEpoch: true}
+	case "io.debezium.time.Timestamp", "org.apache.kafka.connect.data.Timestamp":
+		return timeUnit{length: time.Millisecond, isSinceEpoch: true}
+	case "io.debezium.time.MicroTimestamp":
+		return timeUnit{length: time.Microsecond, isSinceEpoch: true}
+	case "io.debezium.time.NanoTimestamp":
+		return timeUnit{length: time.Nanosecond, isSinceEpoch: true}
+	case "io.debezium.time.Time", "org.apache.kafka.connect.data.Time":
+		return timeUnit{length: time.Millisecond}
+	case "io.debezium.time.MicroTime", "io.debezium.time.MicroDuration":
+		return timeUnit{length: time.Microsecond}
+	case "io.debezium.time.NanoTime", "io.debezium.time.NanoDuration":
+		return timeUnit{length: time.Nanosecond}
+	}
+	return timeUnit{}
+}
+
+// unitOf returns the unit of a number in the field of object that goes to a temporal column.
+func (d *decoder) unitOf(topic string, object document, c *column) timeUnit {
+	if unit := d.schemaUnits(object)[c.Name]; unit != (timeUnit{}) {
+		return unit
+	}
+	for _, name := range []string{topic + "." + c.Name, c.Name} {
+		if length, ok := d.options.TimeUnits[name]; ok {
+			return timeUnit{length: length, isSinceEpoch: c.isSinceEpoch(), isDeclared: true}
+		}
+	}
+	if c.BuiltInName == "date" { // a date is in days in every mode
+		return timeUnit{length: day, isSinceEpoch: true}
+	}
+	return timeUnit{}
+}
+
+// schemaUnits returns the units that the schema of object names, by field. It parses each schema
+// only once.
+func (d *decoder) schemaUnits(object document) map[string]timeUnit {
+	units, isParsed := d.unitsBySchema[object.schema]
+	if isParsed {
+		return units
+	}
+	units = parseUnits(object.schema)
+	if d.unitsBySchema == nil {
+		d.unitsBySchema = map[schema]map[string]timeUnit{}
+	}
+	d.unitsBySchema[object.schema] = units
+	return units
+}
+
+// schema describes a document. The functions below read the schemas of Kafka Connect's JSON
+// converter and of Avro, which have a similar form. They find nothing in any other.
+type schema struct {
+	text string // empty if there is none
+	// isOfEnvelope means that text describes a change event, of which the document is a row.
+	isOfEnvelope bool
+}
+
+func parseUnits(s schema) map[string]timeUnit {
+	var root any
+	if json.Unmarshal([]byte(s.text), &root) != nil {
+		return nil
+	}
+	fields := fieldsOf(root)
+	if s.isOfEnvelope {
+		envelope := fields
+		fields = fieldsOf(envelope["after"])
+		if len(fields) == 0 { // Avro defines the type of both rows at its first use
+			fields = fieldsOf(envelope["before"])
+		}
+	}
+	units := map[string]timeUnit{}
+	for name, field := range fields {
+		units[name] = findUnit(field)
+	}
+	return units
+}
+
+// fieldsOf returns the fields of a struct or a record, by name. node may also be a union or a field
+// of that type.
+func fieldsOf(node any) map[string]any {
+	switch node := node.(type) {
+	case []any: // the branches of a union
+		for _, branch := range node {
+			if fields := fieldsOf(branch); len(fields) > 0 {
+				return fields
+			}
+		}
+	case map[string]any:
+		list, isStruct := node["fields"].([]any)
+		if !isStruct {
+			return fieldsOf(node["type"])
+		}
+		fields := map[string]any{}
+		for _, field := range list {
+			fields[cmp.Or(property(field, "field"), property(field, "name"))] = field
+		}
+		return fields
+	}
+	return nil
+}
+
+// findUnit returns the unit of a field or a type, or of its elements.
+func findUnit(node any) (unit timeUnit) {
+	switch node := node.(type) {
+	case []any: // the branches of a union
+		for _, branch := range node {
+			unit = cmp.Or(unit, findUnit(branch))
+		}
+	case map[string]any:
+		logicalType := cmp.Or(property(node, "connect.name"), property(node, "name"))
+		unit = cmp.Or(unitOfLogicalType(logicalType), findUnit(node["type"]), findUnit(node["items"]))
+	}
+	return unit
+}
+
+// property returns a string in a JSON object, or "".
+func property(node any, name string) string {
+	object, _ := node.(map[string]any)
+	text, _ := object[name].(string)
+	return text
+}
