@@ -553,22 +553,61 @@ func TestSinkStopsIfTheLogHasDiverged(t *testing.T) {
 	r.startSink().awaitStop("was truncated to offset 1")
 }
 
-func TestSinkStopsIfTombstonesMayBeGone(t *testing.T) {
-	r := newSinkRig(t, keyedTable)
-	_, err := r.admin.AlterTopicConfigs(t.Context(), []kadm.AlterConfig{{Name: "cleanup.policy", Value: new("compact")}}, r.name)
-	r.noError(err)
+// newLaggingSinkRig returns a rig whose sink has applied one record of a compacted topic, and has
+// then been stopped for longer than delete.retention.ms.
+func newLaggingSinkRig(t *testing.T) *sinkRig {
+	t.Parallel()
+	broker := subject.Start(t, t.TempDir(), append(quickBroker(), "log.cleaner.backoff.ms=100")...)
+	r := newSinkRigOn(newRigOn(t, broker.Address, sharedServer(t)), keyedTable)
+	r.setTopicConfig("cleanup.policy", "compact")
 	r.produce(`1=>{}`)
 	sink := r.startSink()
 	r.await("SELECT id FROM t", "1")
 	sink.stop()
 	r.exec("UPDATE moldau_offsets SET caught_up_at = now() - interval '2 days'")
-	// An aborted record leaves the same gap as one that compaction has removed.
-	producer := r.newProducer(kgo.TransactionalID(r.name))
-	r.noError(producer.BeginTransaction())
-	r.produceWith(producer, `1=>`)
-	r.noError(producer.EndTransaction(t.Context(), kgo.TryAbort))
-	subject.AwaitMarkers(t, r.kafka, r.name)
+	return r
+}
+
+func (r *sinkRig) setTopicConfig(name, value string) {
+	_, err := r.admin.AlterTopicConfigs(r.t.Context(), []kadm.AlterConfig{{Name: name, Value: &value}}, r.name)
+	r.noError(err)
+}
+
+// firstOffsetFrom returns the offset of the first record from an offset on, which must exist.
+func (r *sinkRig) firstOffsetFrom(offset int64) int64 {
+	from := map[string]map[int32]kgo.Offset{r.name: {0: kgo.NewOffset().At(offset)}}
+	consumer, err := kgo.NewClient(kgo.SeedBrokers(r.bootstrap), kgo.ConsumePartitions(from))
+	r.noError(err)
+	defer consumer.Close()
+	fetches := consumer.PollRecords(r.t.Context(), 1)
+	r.noError(fetches.Err())
+	return fetches.Records()[0].Offset
+}
+
+func TestSinkStopsIfTombstonesMayBeGone(t *testing.T) {
+	r := newLaggingSinkRig(t)
+	r.setTopicConfig("max.compaction.lag.ms", "1")
+	r.setTopicConfig("min.cleanable.dirty.ratio", "0")
+	patiently.Until(t, "compaction removes offset 1", func() bool {
+		r.produce(`2=>{}`)
+		return r.firstOffsetFrom(1) > 1
+	})
 	r.startSink().awaitStop("compaction may have removed deletions")
+}
+
+// Aborted records leave gaps in the offsets too, but hide no tombstone.
+func TestSinkPassesAbortedRecordsAfterALongStop(t *testing.T) {
+	r := newLaggingSinkRig(t)
+	producer := r.newProducer(kgo.TransactionalID(r.name))
+	for _, key := range []string{"2", "3"} {
+		r.noError(producer.BeginTransaction())
+		r.produceWith(producer, `1=>`, `4=>{}`)
+		r.produce(key + `=>{}`)
+		r.noError(producer.EndTransaction(t.Context(), kgo.TryAbort))
+	}
+	subject.AwaitMarkers(t, r.kafka, r.name)
+	r.startSink()
+	r.await("SELECT id FROM t ORDER BY 1", "1\n2\n3")
 }
 
 func TestSinkFollowsRestoredAndAlteredTables(t *testing.T) {

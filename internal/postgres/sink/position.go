@@ -137,15 +137,12 @@ func (s *session) advancePositions(ctx context.Context, f *feed, records []*kgo.
 	if !maps.EqualFunc(stored, f.positions, func(a, b position) bool { return a.next == b.next }) {
 		return errFenced
 	}
+	if err := s.checkGaps(ctx, f, records); err != nil {
+		return err
+	}
 	stored = maps.Clone(f.positions)
 	for _, r := range records {
 		p := f.positions[r.Partition]
-		// A gap is due to compaction or to an aborted transaction. The sink cannot tell which, and
-		// assumes compaction. Markers leave no gap, because they are among the records.
-		hasGap := r.Offset > p.next
-		if hasGap && f.mayMissTombstones(p) {
-			return postgres.Findings{s.expiredTombstones(f, p)}.Err()
-		}
 		p.next, p.leaderEpoch = r.Offset+1, r.LeaderEpoch
 		f.positions[r.Partition] = p
 	}
@@ -196,11 +193,4 @@ func (f *feed) noteProgress() {
 	if isCaughtUp {
 		f.catchUpTarget = f.topicInfo
 	}
-}
-
-// mayMissTombstones reports whether compaction may have removed a tombstone that the sink has not
-// applied. Such a tombstone was written after the sink last caught up.
-func (f *feed) mayMissTombstones(p position) bool {
-	lifetime := f.topicInfo.tombstoneLifetime // delete.retention.ms, or 0 without compaction
-	return f.table.hasKey() && lifetime > 0 && time.Since(p.caughtUp) > lifetime
 }
