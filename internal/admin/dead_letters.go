@@ -95,6 +95,9 @@ type deadLetter struct {
 	partition int32
 	offset    int64
 	epoch     ident.LeaderEpoch
+	// isFromClient means that the record has a producer ID, which those of a broker never have. It
+	// is a copy of a dead letter, or only has the headers of one.
+	isFromClient bool
 	original
 	gone string // why the original cannot be delivered again; empty until that is known
 }
@@ -192,9 +195,10 @@ func (s *letterScan) add(r Record) {
 		return
 	}
 	letter := deadLetter{
-		partition: r.Partition,
-		offset:    int64(r.Offset),
-		epoch:     r.LeaderEpoch,
+		partition:    r.Partition,
+		offset:       int64(r.Offset),
+		epoch:        r.LeaderEpoch,
+		isFromClient: r.ProducerID != ident.NoProducer,
 		original: original{
 			source: source{
 				sourceTopic:     origin.Topic,
@@ -206,8 +210,12 @@ func (s *letterScan) add(r Record) {
 			isCopy:       origin.IsCopy,
 		},
 	}
-	if _, isKnown := s.latest[letter.original]; isKnown {
+	earlier, isKnown := s.latest[letter.original]
+	if isKnown {
 		s.duplicates++
+	}
+	if isKnown && letter.isFromClient && !earlier.isFromClient { // its content may not be that of the original
+		return
 	}
 	s.latest[letter.original] = letter
 }

@@ -27,6 +27,7 @@ const (
 	reasonOtherTopic  = "belongs to a topic that was deleted and created again"
 	reasonNoTopicID   = "may hold another record, because the dead letter has no topic ID"
 	reasonNotConsumed = "is in a topic that the queue does not consume"
+	reasonFromClient  = "may have been accepted, because a client has written this dead letter, not a broker"
 )
 
 // A redrive offers the originals of dead letters to their queue again. This file finds out whether
@@ -123,11 +124,16 @@ func (r *redrive) findOriginals(ctx context.Context, letters []deadLetter, log O
 }
 
 // compareWith decides whether found, the record at the original's offset, is the original. Only a
-// dead letter that is a copy has the timestamp to tell.
+// dead letter that is a copy has the timestamp to tell. A client's letter does not show that the
+// original is dead, so it is treated like one whose original is gone.
 func (l *deadLetter) compareWith(found Record) {
-	l.gone = ""
-	if l.isCopy && l.timestamp != found.Timestamp {
+	switch {
+	case l.isCopy && l.timestamp != found.Timestamp:
 		l.gone = reasonOtherRecord
+	case l.isFromClient:
+		l.gone = reasonFromClient
+	default:
+		l.gone = ""
 	}
 }
 

@@ -33,6 +33,7 @@ type Record struct {
 	Partition   int32
 	LeaderEpoch ident.LeaderEpoch // of its batch
 	Codec       record.Codec      // of its batch
+	ProducerID  ident.ProducerID  // of its batch
 	record.Excerpt
 }
 
@@ -94,6 +95,7 @@ func (cl *Client) decodeFetched(
 					Partition:   rp.Partition,
 					LeaderEpoch: batch.LeaderEpoch(),
 					Codec:       batch.Codec(),
+					ProducerID:  batch.ProducerID(),
 					Excerpt:     r,
 				}
 				switch {

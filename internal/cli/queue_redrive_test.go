@@ -16,6 +16,7 @@ import (
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/proto/dlq"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
 // bury produces lines to the topic of a queue, and makes them dead letters. The queue must have none.
@@ -59,7 +60,8 @@ func TestRedriveTakesOnlyItsOwnDeadLettersOnce(t *testing.T) {
 	s.settle("audit", "jobs", 2, kgo.AckAccept)
 	s.settle("audit", "jobs", 1, kgo.AckReject)
 	s.awaitCounts("audit", "dead=1")
-	s.mustRun(duplicates, "produce", "dlq.jobs", "--json")
+	s.mustRun(duplicates, "produce", "dlq.jobs", "--json", "--acks", "1") // without a producer ID, like a broker
+	poll.Until(t, "the duplicates are readable", func() bool { return strings.Count(s.readAll("dlq.jobs"), "\n") == 8 })
 	s.awaitCounts("jobs", "dead=3")
 
 	s.redrives("jobs --dry-run", admin.RedriveResult{Redriven: 3, Duplicates: 3, DryRun: true})
@@ -198,6 +200,30 @@ func TestRedriveOfGoneOriginals(t *testing.T) {
 	s.redrives("jobs --skip-gone", admin.RedriveResult{Skipped: 1})
 	s.receives("jobs", "jobs", "b")
 	s.awaitCounts("jobs", "")
+}
+
+func TestRedriveDoesNotTrustACopiedDeadLetter(t *testing.T) {
+	s := newQueueShell(t, 1)
+	s.do("queue create jobs")
+	s.bury("jobs", "a\n")
+	copied := s.readAll("dlq.jobs")
+	s.redrives("jobs", admin.RedriveResult{Redriven: 1})
+	s.receives("jobs", "jobs", "a")
+	s.mustRun(copied, "produce", "dlq.jobs", "--json")
+	s.refuses("queue redrive jobs", "a client has written")
+	s.redrives("jobs --skip-gone", admin.RedriveResult{Skipped: 1})
+	s.awaitCounts("jobs", "")
+
+	// A record that only has the headers of a dead letter does not replace it.
+	s.bury("jobs", "b\n")
+	letters := strings.Split(strings.TrimSpace(s.readAll("dlq.jobs")), "\n")
+	derived := strings.Replace(letters[len(letters)-1], `"b"`, `"derived"`, 1)
+	s.mustRun(derived+"\n", "produce", "dlq.jobs", "--json")
+	if listed := s.do("queue dead-letters jobs"); strings.Contains(listed, "derived") {
+		t.Errorf("the client's record is listed as the dead letter:\n%s", listed)
+	}
+	s.redrives("jobs", admin.RedriveResult{Redriven: 1, Duplicates: 1})
+	s.receives("jobs", "jobs", "b")
 }
 
 func TestRedriveChecksWhatDeadLettersClaim(t *testing.T) {
