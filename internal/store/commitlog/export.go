@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
@@ -107,90 +106,39 @@ func (l *Log) producersAt(v *view, at moldau.Offset) (t producerTable, err error
 			break
 		}
 	}
-	now := l.now()
-	err = v.walk(v.segs[i].base, at, func(b record.Batch) bool {
-		if b.HasProducer() {
-			t.apply(b, now)
+	for ; i < len(v.segs) && v.segs[i].base < at; i++ {
+		if err := l.replayBelow(&t, v.segs[i], v.bounds(i).pos, at); err != nil {
+			return t, err
 		}
-		return true
-	})
-	if err != nil {
-		return t, err
 	}
 	// If compaction has passed the offset, it may have removed the markers of the transactions that
 	// are open there, and a replica that continues there would wait for them forever. They have all
 	// ended, because compaction never passes an open transaction. Otherwise the markers after the
 	// offset are still in the log, but the replay may have missed earlier ones.
-	dirty := l.FirstDirty()
-	if at < dirty {
+	if dirty := l.FirstDirty(); at < dirty {
 		t.endTxnsBelow(dirty)
-	} else if err := t.endCompactedTxns(v, dirty); err != nil {
-		return t, err
 	}
 	t.end = at
+	if err := l.correctOpenTxns(&t, v); err != nil {
+		return t, err
+	}
 	t.unreplicated = nil // no ended transaction holds back the last stable offset
 	return t, nil
 }
 
-// endCompactedTxns ends the open transactions whose marker compaction has removed, which a replay
-// from an earlier snapshot leaves open. They began below dirty, the first dirty offset, and have no
-// batch left in v, because a marker is removed only after all batches of its transaction.
-func (t *producerTable) endCompactedTxns(v *view, dirty moldau.Offset) error {
-	ended := map[ident.ProducerID]bool{}
-	for _, txn := range t.open {
-		if txn.first < dirty {
-			ended[txn.id] = true
-		}
-	}
-	if len(ended) == 0 {
-		return nil
-	}
-	err := v.walk(t.open[0].first, v.tail.end().next, func(b record.Batch) bool {
-		id := b.ProducerID()
-		isRemovedMarker := b.IsControl() && b.Count() == 0
-		isTxnBatch := b.IsTransactional() && !isRemovedMarker
-		if ended[id] && isTxnBatch && b.LastOffset() >= t.byID[id].txnStart {
-			delete(ended, id)
-		}
-		return len(ended) > 0
-	})
-	if err != nil {
-		return err
-	}
-	for id := range ended {
-		t.byID[id].txnStart = noOffset
-	}
-	t.open = slices.DeleteFunc(t.open, func(txn transaction) bool { return ended[txn.id] })
-	return nil
-}
-
-// walk calls fn with each batch whose last offset is at least from and below end, until fn returns
-// false.
-func (v *view) walk(from, end moldau.Offset, fn func(record.Batch) bool) error {
-	wantsMore := true
-	for i := v.find(from); wantsMore && i < len(v.segs) && v.segs[i].base < end; i++ {
-		err := v.segs[i].walk(v.bounds(i).pos, func(b record.Batch) bool {
-			if b.LastOffset() >= from {
-				wantsMore = b.LastOffset() < end && fn(b)
-			}
-			return wantsMore
-		})
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// walk calls fn with each batch in the first size bytes of s, until fn returns false.
-func (s *segment) walk(size int64, fn func(record.Batch) bool) error {
+// replayBelow applies to t the batches in the first size bytes of s that end below offset at.
+func (l *Log) replayBelow(t *producerTable, s *segment, size int64, at moldau.Offset) error {
 	if err := s.acquire(); err != nil {
 		return err
 	}
 	defer s.release()
+	now := l.now()
 	_, err := Walk(s.file.Underlying(), 0, size, func(_ int64, b record.Batch) error {
-		if !fn(b) {
+		if b.LastOffset() >= at {
 			return errStopIteration
+		}
+		if b.HasProducer() {
+			t.apply(b, now)
 		}
 		return nil
 	})

@@ -1,6 +1,7 @@
 package commitlog
 
 import (
+	"maps"
 	"testing"
 	"time"
 
@@ -64,9 +65,9 @@ func compactBelow(t *testing.T, l *Log, limit moldau.Offset) {
 // newLogWithoutMarker returns a log that is compacted below offset 6 and has only the snapshot for
 // offset 2, in which two transactions are open. Compaction has removed the marker of the one at
 // offset 0. The marker of the one at offset 1 is at offset 7.
-func newLogWithoutMarker(t *testing.T) *Log {
+func newLogWithoutMarker(t *testing.T, fsys *memfs.FS) *Log {
 	t.Helper()
-	l := openOneBatchPerSegment(t, memfs.New(), "/log")
+	l := openOneBatchPerSegment(t, fsys, "/log")
 	cfg := *l.cfg.Load()
 	cfg.CompactEnabled = true
 	roomy := cfg
@@ -95,7 +96,7 @@ func newLogWithoutMarker(t *testing.T) *Log {
 // A replay from a snapshot in the compacted range may not find the marker of a transaction that is
 // open in the snapshot. A replica that continued with that transaction would wait for it forever.
 func TestExportEndsTransactionsWhoseMarkerWasCompacted(t *testing.T) {
-	l := newLogWithoutMarker(t)
+	l := newLogWithoutMarker(t, memfs.New())
 	if e := mustExport(t, l, 5); e.FirstOpen != 1 {
 		t.Errorf("at offset 6, the first open transaction begins at %d, want 1", e.FirstOpen)
 	}
@@ -106,12 +107,119 @@ func TestExportEndsTransactionsWhoseMarkerWasCompacted(t *testing.T) {
 
 func TestTruncationEndsTransactionsWhoseMarkerWasCompacted(t *testing.T) {
 	for _, to := range []moldau.Offset{4, 7} {
-		l := newLogWithoutMarker(t)
+		l := newLogWithoutMarker(t, memfs.New())
 		if _, err := l.TruncateTo(to, func() error { return nil }); err != nil {
 			t.Fatal(err)
 		}
 		if open := l.OpenTransactions(); len(open) != 1 || open[0].TxnStart != 1 {
 			t.Errorf("after a truncation to offset %d, the open transactions are %+v", to, open)
 		}
+	}
+}
+
+// txnStarts has the first offset of each producer's open transaction.
+type txnStarts map[ident.ProducerID]moldau.Offset
+
+func expectOpenTxns(t *testing.T, l *Log, want txnStarts) {
+	t.Helper()
+	got := txnStarts{}
+	for _, txn := range l.OpenTransactions() {
+		got[txn.ID] = txn.TxnStart
+		if txn.TxnStart < l.FirstDirty() {
+			t.Errorf("the first dirty offset %d is above the open transaction at %d", l.FirstDirty(), txn.TxnStart)
+		}
+	}
+	if !maps.Equal(got, want) {
+		t.Errorf("the open transactions begin at %v, want %v", got, want)
+	}
+}
+
+func mustTruncate(t *testing.T, l *Log, to moldau.Offset) {
+	t.Helper()
+	if _, err := l.TruncateTo(to, func() error { return nil }); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// The snapshots that a truncation rebuilds still have the transaction whose marker was compacted.
+// Recovery must end that one, but neither the producer's next one nor one that has lost its marker
+// to the truncation. The checkpoint of the first dirty offset may be absent, current or outdated.
+func TestRecoveryKeepsOpenTransactionsAfterACompactedMarker(t *testing.T) {
+	for _, firstDirty := range []moldau.Offset{0, 1, 6} {
+		for _, want := range []txnStarts{{8: 1}, {8: 1, 7: 7}} {
+			fsys := memfs.New()
+			l := newLogWithoutMarker(t, fsys)
+			mustTruncate(t, l, 7)
+			if _, hasNextTxn := want[7]; hasNextTxn {
+				appendKey(t, l, 7)
+			}
+			recovered, err := Open(Options{
+				FS:            fsys.Crash(memfs.All, 0),
+				Now:           l.now,
+				Dir:           "/log",
+				Config:        *l.cfg.Load(),
+				FirstDirty:    firstDirty,
+				RecoveryPoint: l.RecoveryPoint(),
+				ShutdownKind:  ShutdownKilled,
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+			expectOpenTxns(t, recovered, want)
+		}
+	}
+}
+
+// newLogWithNextTxn extends newLogWithoutMarker: the producer whose marker is gone has another
+// transaction at offset 9, and the active segment begins at offset 10.
+func newLogWithNextTxn(t *testing.T, fsys *memfs.FS) *Log {
+	t.Helper()
+	l := newLogWithoutMarker(t, fsys)
+	appendKey(t, l, 7)
+	appendKey(t, l, ident.NoProducer)
+	for _, at := range []moldau.Offset{9, 10} {
+		if err := l.removeSnapshot(at); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return l
+}
+
+func TestNextTransactionDoesNotContinueOneWhoseMarkerWasCompacted(t *testing.T) {
+	l := newLogWithNextTxn(t, memfs.New())
+	if e := mustExport(t, l, 7); e.FirstOpen != e.End {
+		t.Errorf("at offset 8, a transaction that began at %d is open", e.FirstOpen)
+	}
+	if e := mustExport(t, l, 9); e.FirstOpen != 9 {
+		t.Errorf("at offset 10, the first open transaction begins at %d, want 9", e.FirstOpen)
+	}
+	mustTruncate(t, l, 10)
+	expectOpenTxns(t, l, txnStarts{7: 9})
+}
+
+// The batches below the log start offset may still exist in the remote log.
+func TestTransactionKeepsItsStartBelowTheLogStart(t *testing.T) {
+	l := newLogWithoutMarker(t, memfs.New())
+	v := *l.view.Load()
+	v.start = 2
+	l.view.Store(&v)
+	if e := mustExport(t, l, 5); e.FirstOpen != 1 {
+		t.Errorf("at offset 6, the first open transaction begins at %d, want 1", e.FirstOpen)
+	}
+}
+
+func TestExportIgnoresALaterCorruptBatch(t *testing.T) {
+	fsys := memfs.New()
+	l := newLogWithNextTxn(t, fsys)
+	f, err := fsys.Open("/log/" + logName(8))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	if _, err := f.WriteAt(make([]byte, record.HeaderLen), 0); err != nil {
+		t.Fatal(err)
+	}
+	if e := mustExport(t, l, 5); e.FirstOpen != 1 {
+		t.Errorf("at offset 6, the first open transaction begins at %d, want 1", e.FirstOpen)
 	}
 }

@@ -283,6 +283,18 @@ func (t *producerTable) begin(txn transaction) {
 	t.open = slices.Insert(t.open, i, txn)
 }
 
+// setTxnStart moves the start of the open transaction of p. noOffset ends the transaction.
+func (t *producerTable) setTxnStart(p *producer, start moldau.Offset) {
+	if start == p.txnStart {
+		return
+	}
+	p.txnStart = start
+	t.open = slices.DeleteFunc(t.open, func(o transaction) bool { return o.id == p.id })
+	if start != noOffset {
+		t.begin(transaction{id: p.id, first: start})
+	}
+}
+
 func (t *producerTable) applyMarker(p *producer, b record.Batch) {
 	m, err := b.Marker()
 	if err != nil {

@@ -182,14 +182,17 @@ func (r *recoverer) run() error {
 	if err := r.reconcileResumePoints(); err != nil {
 		return err
 	}
+	active := r.segs[len(r.segs)-1]
+	// The view is what readers see. Its tail holds the end positions of the latest batches.
+	v := &view{start: start, segs: r.segs, tail: newTail(1 /* slots */, boundary{next: end, pos: active.size})}
+	if err := r.recoverOpenTxns(v); err != nil {
+		return err
+	}
 	// durableTxnEnd limits compaction: transactions that began below it have durable markers.
-	l.publishFirstOpenTxn()
 	if l.RecoveryPoint() == end {
 		l.durableTxnEnd.Store(min(l.firstOpenTxn.Load(), int64(end)))
 	}
-	active := r.segs[len(r.segs)-1]
-	// The view is what readers see. Its tail holds the end positions of the latest batches.
-	l.view.Store(&view{start: start, segs: r.segs, tail: newTail(1 /* slots */, boundary{next: end, pos: active.size})})
+	l.view.Store(v)
 	return nil
 }
 

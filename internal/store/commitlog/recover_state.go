@@ -157,14 +157,23 @@ func (r *recoverer) recoverProducers(end moldau.Offset) error {
 	// The producer state is replayed from the first scanned segment on. If none was scanned, as
 	// after a clean shutdown, firstScanned is MaxInt64 and a valid snapshot at end is enough.
 	err := l.loadProducers(&r.scanner, r.segs, min(end, r.firstScanned), end, r.resume, r.addNote)
-	// A transaction that began in the compacted range has ended, even if compaction has removed its
-	// marker.
-	l.producers.endTxnsBelow(l.FirstDirty())
 	l.snapshotDurable = noOffset // no snapshot is known to be synced
 	if r.clean {                 // a clean shutdown has synced the last snapshot
 		l.snapshotDurable = l.snapshotAt
 	}
 	return err
+}
+
+// recoverOpenTxns determines which transactions are open at the end of v, the recovered log.
+func (r *recoverer) recoverOpenTxns(v *view) error {
+	l := r.log
+	if err := l.correctOpenTxns(&l.producers, v); err != nil {
+		return err
+	}
+	l.publishFirstOpenTxn()
+	// The checkpoint may be older than a truncation that has removed the marker of a transaction.
+	l.firstDirty.Store(min(l.firstDirty.Load(), l.firstOpenTxn.Load()))
+	return nil
 }
 
 // loadProducers rebuilds the producer state at offset end. It loads the newest valid snapshot at or

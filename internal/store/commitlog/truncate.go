@@ -269,9 +269,7 @@ func (l *Log) truncateDerivedState(s *segment) error {
 	if err := l.loadProducers(new(scanner), segs, s.base, s.next, nil /* resume */, ignoreNote); err != nil {
 		return err
 	}
-	// A corrupt batch may belong to one of the transactions, which then stay open.
-	err := l.producers.endCompactedTxns(l.view.Load(), l.FirstDirty())
-	if err != nil && !errors.Is(err, ErrCorrupt) {
+	if err := l.correctOpenTxns(&l.producers, l.view.Load()); err != nil {
 		return err
 	}
 	return l.syncTruncation(s.next)

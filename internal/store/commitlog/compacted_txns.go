@@ -1,0 +1,100 @@
+package commitlog
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/record"
+)
+
+// correctOpenTxns corrects t, the result of a replay of v up to t.end, for the markers that
+// compaction has removed. Recovery, truncations and exports all call it.
+//
+// A transaction may be open in a snapshot although its marker has been removed since. The replay
+// then leaves it open, and takes the producer's next transaction for its continuation. A marker is
+// removed only after all batches of its transaction, so what is really open begins with the
+// producer's first remaining batch. Without such a batch nothing is open.
+func (l *Log) correctOpenTxns(t *producerTable, v *view) error {
+	// A truncation may have lowered the first dirty offset, even to 0.
+	mayBeCompacted := l.FirstDirty() > 0 || l.cfg.Load().CompactEnabled
+	if !mayBeCompacted {
+		return nil
+	}
+	for _, txn := range slices.Clone(t.open) {
+		p := t.byID[txn.id]
+		start, err := l.remainingTxnStart(v, p, t.end)
+		if errors.Is(err, ErrCorrupt) {
+			continue // the corrupt batch may belong to the transaction, which therefore stays open
+		}
+		if err != nil {
+			return fmt.Errorf("find the open transaction of producer %d: %w", p.id, err)
+		}
+		t.setTxnStart(p, start)
+	}
+	return nil
+}
+
+// remainingTxnStart returns the first offset of the transaction that p has open at offset end, or
+// noOffset if compaction has left nothing of it.
+func (l *Log) remainingTxnStart(v *view, p *producer, end moldau.Offset) (moldau.Offset, error) {
+	if p.txnStart >= v.start {
+		if p.windowLen > 0 { // the producer has no data after its latest batch
+			end = min(end, p.window[p.windowLen-1].last+1)
+		}
+		return l.findTxnBatch(v, p.id, p.txnStart, end)
+	}
+	// The first batches may be in the remote log, so the start must not move. The transaction has
+	// ended only if compaction has passed it, and the log has neither a batch nor a marker for it.
+	if p.txnStart >= l.FirstDirty() {
+		return p.txnStart, nil
+	}
+	found, err := l.findTxnBatch(v, p.id, v.start, v.tail.end().next)
+	if err != nil || found == noOffset {
+		return noOffset, err
+	}
+	return p.txnStart, nil
+}
+
+// findTxnBatch returns the base offset of the producer's first transactional batch or marker between
+// the offsets from and end, or noOffset. It reads only batch headers.
+func (l *Log) findTxnBatch(v *view, id ident.ProducerID, from, end moldau.Offset) (moldau.Offset, error) {
+	found := noOffset
+	visit := func(_ int64, h record.Batch) (wantsMore bool) {
+		if h.BaseOffset() >= end {
+			return false
+		}
+		isRemovedMarker := h.IsControl() && h.Count() == 0
+		if h.ProducerID() == id && h.IsTransactional() && !isRemovedMarker {
+			found = h.BaseOffset()
+		}
+		return found == noOffset
+	}
+	for i := v.find(from); i < len(v.segs) && v.segs[i].base < end; i++ {
+		err := l.walkHeadersFrom(v, i, from, visit)
+		if err != nil || found != noOffset {
+			return found, err
+		}
+	}
+	return noOffset, nil
+}
+
+// walkHeadersFrom calls fn with each batch header of segment i from offset from on, until fn returns
+// false.
+func (l *Log) walkHeadersFrom(v *view, i int, from moldau.Offset, fn func(pos int64, h record.Batch) bool) error {
+	s := v.segs[i]
+	if err := s.acquire(); err != nil {
+		return err
+	}
+	defer s.release()
+	buf := l.pools.readBuffers.get()
+	defer l.pools.readBuffers.put(buf)
+	end := v.bounds(i)
+	first, err := l.locate(v, i, from, end, buf)
+	if err != nil {
+		return err
+	}
+	return buf.walkHeaders(s, first.pos, end, fn)
+}
