@@ -221,14 +221,18 @@ func (m *manifest) rewrite() error {
 	for _, tp := range slices.SortedFunc(maps.Keys(m.live), moldau.TopicPartition.Compare) {
 		b = appendEntry(b, addOp, tp, m.live[tp])
 	}
-	err := env.WriteFile(m.fsys, m.dir, manifestName, b)
-	if err == nil {
-		m.file, err = m.fsys.Open(filepath.Join(m.dir, manifestName))
+	if err := env.WriteFile(m.fsys, m.dir, manifestName, b); err != nil {
+		return err // the state still describes the old journal
 	}
+	file, err := m.fsys.Open(filepath.Join(m.dir, manifestName))
+	if err != nil {
+		return err
+	}
+	m.file = file
 	m.size = int64(len(b))
 	m.entries = len(m.live)
 	m.batchEnd = 0
-	return err
+	return nil
 }
 
 // write durably appends an entry for each partition. After an error other than commitlog.ErrNoSpace
@@ -246,7 +250,9 @@ func (m *manifest) write(op byte, partitions map[moldau.TopicPartition]ident.Top
 	}
 	// A single entry needs markers only if it would otherwise pass for a part of an earlier batch.
 	if len(entries) > 1 || m.batchEnd != 0 {
-		if err := m.append(batchMarker(len(encodeEntries(entries)))); err != nil {
+		batchBytes := len(encodeEntries(entries))
+		marker := batchMarker(batchBytes)
+		if err := m.append(marker); err != nil {
 			return err
 		}
 	}

@@ -3,6 +3,8 @@ package logdir_test
 import (
 	"errors"
 	"maps"
+	"slices"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -142,4 +144,36 @@ func TestLargeManifestWriteWithoutSpace(t *testing.T) {
 			t.Errorf("after write %d has failed, the manifest lists %v", failing, got)
 		}
 	}
+}
+
+// If the volume is too full for a rewrite, the old journal stays, and its last batch must be ended.
+func TestFailedManifestRewriteEndsTheLastBatch(t *testing.T) {
+	fsys := memfs.New()
+	d := openClaimedDirectory(t, fsys)
+	superseded := partitionsOf("a", 150)
+	addToManifest(t, d, superseded)
+	if err := d.RemoveFromManifest(slices.Collect(maps.Keys(superseded))...); err != nil {
+		t.Fatal(err)
+	}
+	fsys.SetHook(func(op memfs.Op) error {
+		if op.Kind == "write" && op.Len > 100 { // the batch, but not the marker that announces it
+			return syscall.EIO
+		}
+		return nil
+	})
+	if err := d.AddToManifest(partitionsOf("b", 60)); err == nil {
+		t.Fatal("the write has succeeded")
+	}
+	fsys = fsys.Crash(memfs.None, 0)
+	fsys.SetHook(func(op memfs.Op) error {
+		if op.Kind == "write" && strings.HasPrefix(op.Name, manifestPath+".") {
+			return syscall.ENOSPC
+		}
+		return nil
+	})
+	d = openClaimedDirectory(t, fsys)
+	for _, topic := range []string{"c", "d"} {
+		addToManifest(t, d, partitionsOf(topic, 1))
+	}
+	expectCorruptionIsReported(t, fsys)
 }
