@@ -533,6 +533,42 @@ func TestTierDeleteRecordsWaitsForTheManifests(t *testing.T) {
 	}
 }
 
+// restartWithoutManifests restarts node 1 with a store that is up, but fails to list the manifests
+// of "t".
+func (c *tieredCluster) restartWithoutManifests() {
+	c.t.Helper()
+	prefix := c.keys().ManifestsPrefix()
+	c.stop(1)
+	c.setHook(func(op memstore.Op) error {
+		if op.Kind == "list" && op.Key == prefix {
+			return errors.New("injected failure")
+		}
+		return nil
+	})
+	c.start(1)
+	c.awaitBrokers(1)
+	c.expectLog(0)
+}
+
+func TestTierDeleteRecordsWaitsAfterAFailedListing(t *testing.T) {
+	withTieredCluster(t, 1, nil, func(c *tieredCluster) {
+		c.createTiered()
+		c.fill(3)
+		c.awaitTiered()
+		c.restartWithoutManifests()
+		if _, err := c.deleteRecords(2); err == nil {
+			c.t.Fatal("DeleteRecords has succeeded without a check of the manifests")
+		}
+		c.expectLog(0)
+		c.setHook(func(memstore.Op) error { return nil })
+		c.await("DeleteRecords succeeds", func() bool {
+			_, err := c.deleteRecords(2)
+			return err == nil
+		})
+		c.expectLog(2)
+	})
+}
+
 // A broker with a mistyped prefix or an unmounted volume finds an empty store, and must not continue
 // the remote log there.
 func TestTierDoesNotUploadToAStoreWithoutTheLog(t *testing.T) {

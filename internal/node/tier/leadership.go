@@ -60,6 +60,7 @@ type ownership int
 const (
 	unchecked   ownership = iota
 	unreachable           // every attempt has failed
+	absent                // the store has neither a manifest nor the last segment
 	owned                 // this cluster can have written all of them
 	foreign               // one has a version that this cluster has not reached
 )
@@ -174,6 +175,9 @@ func (m *Manager) checkOwnership(l *leadership) ([]remote.Key, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
+	case errors.Is(err, errWrongStore):
+		l.mu.ownership = max(l.mu.ownership, absent) // keeps a result that has found manifests
+		return nil, err
 	case err != nil:
 		l.mu.ownership = max(l.mu.ownership, unreachable) // keeps an earlier result
 		return nil, err

@@ -39,6 +39,8 @@ func (m *Manager) mayRaiseStart(l *leadership) bool {
 		// which lists the objects to delete the unreferenced ones, gives it some.
 		l.sweepBy(m.Env.Clock.Now())
 		m.cleanups.schedule(l, atOnce)
+	}
+	if o == unchecked || o == unreachable { // a failed check is retried, and makes the manager probe the store
 		return m.storeFailure.Load() != nil
 	}
 	return o != foreign
