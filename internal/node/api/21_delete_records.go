@@ -139,10 +139,9 @@ func (h *Handlers) commitDeletions(c *server.Call, d tieredDeletions, deadline t
 	if len(d.changes) == 0 {
 		return
 	}
-	c.PrepareToBlock() // sends the connection's buffered responses before the wait
+	closed := c.PrepareToBlock() // sends the connection's buffered responses before the wait
 	// h.Tier manages tiered storage. It has the controller commit the changes.
-	h.Tier.AwaitManifestChecks(d.changes, deadline)
-	for i, code := range h.Tier.DeleteRecords(d.changes) {
+	for i, code := range h.Tier.DeleteRecords(d.changes, deadline, closed) {
 		if code != errcode.None {
 			d.results[i].ErrorCode = int16(code)
 			d.results[i].LowWatermark = -1

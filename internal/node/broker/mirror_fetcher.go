@@ -2,12 +2,15 @@ package broker
 
 import (
 	"context"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/mirrorfetcher"
 	"github.com/moldau/moldau/internal/node/mirrorsource"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -22,7 +25,10 @@ func (b *Broker) newMirrorFetchers() *mirrorfetcher.Manager {
 		Change:     b.changeMirror,
 	}
 	if b.tier != nil {
-		o.CommitStarts = b.tier.DeleteRecords // a tiered topic's log start offset is in the metadata
+		// A tiered topic's log start offset is in the metadata. A fetcher must not wait for the store.
+		o.CommitStarts = func(changes []metadata.RemoteLogChange) []errcode.Code {
+			return b.tier.DeleteRecords(changes, time.Time{} /* deadline */, nil /* cancel */)
+		}
 	}
 	return mirrorfetcher.New(o)
 }

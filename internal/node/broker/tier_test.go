@@ -569,6 +569,40 @@ func TestTierDeleteRecordsWaitsAfterAFailedListing(t *testing.T) {
 	})
 }
 
+func TestTierDeleteRecordsDoesNotWaitForOtherPartitions(t *testing.T) {
+	withTieredCluster(t, 1, nil, func(c *tieredCluster) {
+		c.createTiered()
+		c.fill(3)
+		c.awaitTiered()
+		c.createTopic("u", 1, 1, "remote.storage.enable=true")
+		if err := c.client().ProduceSync(c.context(), &kgo.Record{Topic: "u"}).FirstErr(); err != nil {
+			c.t.Fatal(err)
+		}
+		c.restartWithoutManifests()
+		var offsets kadm.Offsets
+		offsets.AddOffset("t", 0, 2, -1)
+		offsets.AddOffset("u", 0, 1, -1)
+		deleter := c.admin()
+		responses := make(chan kadm.DeleteRecordsResponses, 1)
+		go func() {
+			resp, _ := deleter.DeleteRecords(c.context(), offsets)
+			responses <- resp
+		}()
+		observer := c.admin()
+		c.await("the records of u are deleted", func() bool {
+			<-time.After(100 * time.Millisecond)
+			starts, err := observer.ListStartOffsets(c.context(), "u")
+			return err == nil && starts["u"][0].Offset == 1
+		})
+		if len(responses) > 0 {
+			c.t.Error("the records of u were deleted only when the request timed out")
+		}
+		if resp := <-responses; resp["t"][0].Err == nil || resp["u"][0].LowWatermark != 1 {
+			c.t.Errorf("the response is %+v", resp)
+		}
+	})
+}
+
 // A broker with a mistyped prefix or an unmounted volume finds an empty store, and must not continue
 // the remote log there.
 func TestTierDoesNotUploadToAStoreWithoutTheLog(t *testing.T) {

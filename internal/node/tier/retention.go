@@ -76,25 +76,6 @@ func (m *Manager) commitRetention(changes []metadata.RemoteLogChange) {
 	}
 }
 
-// AwaitManifestChecks waits until DeleteRecords can decide about each of the changes, or until the
-// deadline. Only a new leader has to wait, for its first look at a partition's manifests.
-func (m *Manager) AwaitManifestChecks(changes []metadata.RemoteLogChange, deadline time.Time) {
-	for {
-		isWaiting := false
-		for _, c := range changes { // all of them, because that schedules their checks
-			if m.admitDeletion(c) == errcode.RequestTimedOut {
-				isWaiting = true
-			}
-		}
-		if !isWaiting || !m.Env.Clock.Now().Before(deadline) {
-			return
-		}
-		if env.Sleep(m.ctx, m.Env.Clock, manifestCheckPollInterval) != nil {
-			return
-		}
-	}
-}
-
 // admitDeletion returns the code with which DeleteRecords rejects a change, or None.
 func (m *Manager) admitDeletion(c metadata.RemoteLogChange) errcode.Code {
 	l := m.leadershipOf(remote.Partition{Topic: c.Topic, Index: c.Partition})
@@ -113,15 +94,49 @@ func (m *Manager) admitDeletion(c metadata.RemoteLogChange) errcode.Code {
 // code for each change. It is REQUEST_TIMED_OUT if the outcome is unknown or the manifests are not
 // checked yet, and KAFKA_STORAGE_ERROR if another cluster has taken over the partition's objects.
 // The objects are deleted in the background, unless the topic is read-only.
-func (m *Manager) DeleteRecords(changes []metadata.RemoteLogChange) []errcode.Code {
+//
+// A new leader's change waits for the first check of its partition's manifests, until the deadline
+// passes or cancel is closed. The other changes are committed meanwhile.
+func (m *Manager) DeleteRecords(
+	changes []metadata.RemoteLogChange,
+	deadline time.Time,
+	cancel <-chan struct{},
+) []errcode.Code {
 	codes := make([]errcode.Code, len(changes))
-	var allowed []int // indexes into changes
-	for i, c := range changes {
-		codes[i] = m.admitDeletion(c)
-		if codes[i] == errcode.None {
-			allowed = append(allowed, i)
+	waiting := make([]int, len(changes)) // indexes into changes
+	for i := range waiting {
+		waiting[i] = i
+	}
+	for {
+		var allowed, undecided []int
+		for _, i := range waiting {
+			codes[i] = m.admitDeletion(changes[i])
+			switch codes[i] {
+			case errcode.None:
+				allowed = append(allowed, i)
+			case errcode.RequestTimedOut:
+				undecided = append(undecided, i)
+			}
+		}
+		m.commitDeletions(changes, allowed, codes)
+		waiting = undecided
+		if len(waiting) == 0 || !m.Env.Clock.Now().Before(deadline) {
+			return codes
+		}
+		if err := env.Sleep(m.ctx, m.Env.Clock, manifestCheckPollInterval); err != nil {
+			return codes
+		}
+		select {
+		case <-cancel:
+			return codes
+		default:
 		}
 	}
+}
+
+// commitDeletions commits the changes with the indexes in allowed, and sets the codes of those that
+// fail.
+func (m *Manager) commitDeletions(changes []metadata.RemoteLogChange, allowed []int, codes []errcode.Code) {
 	for indexes := range slices.Chunk(allowed, changesPerCommit) {
 		var batch []metadata.RemoteLogChange
 		for _, i := range indexes {
@@ -137,5 +152,4 @@ func (m *Manager) DeleteRecords(changes []metadata.RemoteLogChange) []errcode.Co
 			}
 		}
 	}
-	return codes
 }
