@@ -13,3 +13,9 @@ func ListGroups(ctx context.Context, client *kgo.Client) error {
 	r.list(ctx, func(string) bool { return true }, nil /* expected */)
 	return errors.Join(r.errs...)
 }
+
+// ReadSourceConfigs serves the tests that start a cluster, which cannot be in this package.
+func ReadSourceConfigs(ctx context.Context, client *kgo.Client, names ...string) (map[string]map[string]string, error) {
+	source := &sourceCluster{client: client}
+	return source.readConfigs(ctx, names)
+}

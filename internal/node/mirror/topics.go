@@ -68,25 +68,37 @@ func (t *task) copyNamedTopics(ctx context.Context, source *sourceCluster, names
 // lacks. Those must not be created, because this cluster's default retention could delete their
 // records after a promotion.
 func (s *sourceCluster) readConfigs(ctx context.Context, names []string) (map[string]map[string]string, error) {
-	described, err := kadm.NewClient(s.client).DescribeTopicConfigs(ctx, names...)
-	if err != nil && len(described) == 0 {
-		return nil, fmt.Errorf("cannot read topic configs in the source, which needs DESCRIBE_CONFIGS: %w", err)
+	// kadm would drop the rest of the response at the first topic that is not authorized.
+	req := kmsg.NewPtrDescribeConfigsRequest()
+	for _, name := range names {
+		resource := kmsg.NewDescribeConfigsRequestResource()
+		resource.ResourceType = kmsg.ConfigResourceTypeTopic
+		resource.ResourceName = name
+		req.Resources = append(req.Resources, resource)
+	}
+	resp, err := req.RequestWith(ctx, s.client)
+	if err != nil {
+		return nil, fmt.Errorf("cannot read topic configs in the source: %w", err)
 	}
 	configs := map[string]map[string]string{}
 	causes := map[string]error{}
-	for _, resource := range described {
-		causes[resource.Name] = resource.Err
-		if resource.Err == nil {
-			configs[resource.Name] = mirrortask.TopicConfigs(sourceConfigs(resource.Configs))
+	for _, resource := range resp.Resources {
+		name := resource.ResourceName
+		causes[name] = kerr.ErrorForCode(resource.ErrorCode)
+		if causes[name] == nil {
+			configs[name] = mirrortask.TopicConfigs(sourceConfigs(resource.Configs))
 		}
 	}
 	var errs []error
 	for _, name := range names {
-		if _, ok := configs[name]; !ok {
-			cause := cmp.Or(causes[name], err, errors.New("the response omits it"))
-			errs = append(errs, fmt.Errorf("topic %s: its configs cannot be read in the source, "+
-				"which needs DESCRIBE_CONFIGS: %w", name, cause))
+		if _, ok := configs[name]; ok {
+			continue
 		}
+		cause := cmp.Or(causes[name], errors.New("the response omits it"))
+		if errors.Is(cause, kerr.TopicAuthorizationFailed) {
+			cause = fmt.Errorf("the mirror needs DESCRIBE_CONFIGS: %w", cause)
+		}
+		errs = append(errs, fmt.Errorf("topic %s: its configs cannot be read in the source: %w", name, cause))
 	}
 	return configs, errors.Join(errs...)
 }
@@ -102,7 +114,7 @@ func (t *task) applyTopics(ctx context.Context, source *sourceCluster, configs m
 	return errors.Join(errs...)
 }
 
-func sourceConfigs(described []kadm.Config) (configs []mirrortask.SourceConfig) {
+func sourceConfigs(described []kmsg.DescribeConfigsResponseResourceConfig) (configs []mirrortask.SourceConfig) {
 	for _, c := range described {
 		origin := mirrortask.SetOnBroker
 		switch c.Source {
@@ -112,7 +124,7 @@ func sourceConfigs(described []kadm.Config) (configs []mirrortask.SourceConfig) 
 			origin = mirrortask.BuiltIn
 		}
 		if c.Value != nil {
-			configs = append(configs, mirrortask.SourceConfig{Name: c.Key, Value: *c.Value, Origin: origin})
+			configs = append(configs, mirrortask.SourceConfig{Name: c.Name, Value: *c.Value, Origin: origin})
 		}
 	}
 	return configs
