@@ -248,6 +248,9 @@ func messages(err error) (texts []string) {
 	if err == nil {
 		return nil
 	}
+	if invalid, ok := err.(invalidError); ok {
+		return messages(invalid.error)
+	}
 	joined, ok := err.(interface{ Unwrap() []error })
 	if !ok {
 		return []string{err.Error()}
