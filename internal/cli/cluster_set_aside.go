@@ -158,7 +158,8 @@ func (c *cli) deleteSetAside(ctx context.Context, cl *client, found admin.SetAsi
 	if len(found.Unasked) > 0 {
 		errs = append(errs, &admin.Error{
 			Message: strings.Join(describeUnasked(found), "; "),
-			Hint:    "once all brokers respond, see what is left with: moldau cluster set-aside list",
+			Hint: "once all brokers respond, see what is left with 'moldau cluster set-aside list'; " +
+				"--broker selects one broker, and 'moldau cluster unregister' removes a retired one",
 		})
 	}
 	err := c.print(deleted, func(w io.Writer) {
