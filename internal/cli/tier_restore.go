@@ -250,9 +250,11 @@ func (t *restoredTopic) writeNotes(w io.Writer) {
 		"retention.ms has expired for %s, which the cluster drops after the restore; "+
 			"-c retention.ms=-1 prevents that")
 	note(t.Missing, "segment", "the bucket lacks %s")
-	note(int(t.DiscardedLocal), "record",
-		"--replace discards up to %s that this cluster has not uploaded; "+
-			"if the bucket has others in their place, 'moldau cluster set-aside' can export them")
+	if t.DiscardedLocal > 0 || t.UncountedPartitions > 0 {
+		fmt.Fprintf(w, "%s: --replace discards %s; "+
+			"if the bucket has others in their place, 'moldau cluster set-aside' can export them\n",
+			t.Name, describeDiscarded(t.DiscardedLocal, t.UncountedPartitions))
+	}
 	note(int(t.DiscardedRemote), "record", "--keep-local deletes up to %s from the bucket")
 	// Uncommitted counts the objects that follow the last segment of their partition's manifest.
 	if t.takeover == nil {

@@ -29,16 +29,22 @@ func (r *tierRestorer) describeLocalLogs(ctx context.Context) error {
 	return nil
 }
 
-// conflictingRecords returns how many offsets follow the cluster's remote logs on the brokers and
-// in the bucket, in the partitions where the bucket has any. Some of them may hold the same
-// records. local omits the partitions whose leaders have not answered.
-func (t *restoredTopic) conflictingRecords() (local, stored int64) {
+// recordConflict counts the offsets that follow the cluster's remote logs, in the partitions where
+// the bucket has any. Some of them may hold the same records.
+type recordConflict struct {
+	local             int64 // on the brokers
+	stored            int64 // in the bucket
+	unknownPartitions int   // missing from local, because their status is unknown
+}
+
+func (t *restoredTopic) conflictingRecords() (c recordConflict) {
 	for i := range t.stored.Partitions {
+		isInCluster := i < len(t.current)
 		var s admin.TierStatus
 		if i < len(t.local) {
 			s = t.local[i]
-		} else if i < len(t.current) { // the cluster has the partition, but its status was not fetched
-			continue
+		} else if isInCluster { // its status was not fetched
+			s.RemoteEnd = int64(t.current[i].End)
 		}
 		// RemoteEnd is the end of the cluster's remote log, or 0 for a partition that the cluster
 		// lacks.
@@ -46,12 +52,28 @@ func (t *restoredTopic) conflictingRecords() (local, stored int64) {
 		if ahead <= 0 {
 			continue
 		}
-		stored += ahead
+		c.stored += ahead
 		if s.Unuploaded != nil { // the offsets that exist only on the brokers; nil if unknown
-			local += *s.Unuploaded
+			c.local += *s.Unuploaded
+		} else if isInCluster {
+			c.unknownPartitions++
 		}
 	}
-	return local, stored
+	return c
+}
+
+// describeDiscarded says how many records --replace removes from the brokers.
+func describeDiscarded(records int64, unknownPartitions int) string {
+	known := fmt.Sprintf("up to %s that this cluster has not uploaded", humanize.Plural(records, "record"))
+	if unknownPartitions == 0 {
+		return known
+	}
+	unknown := fmt.Sprintf("an unknown number of records in %s whose status is unavailable",
+		humanize.Plural(int64(unknownPartitions), "partition"))
+	if records == 0 {
+		return unknown
+	}
+	return known + ", and " + unknown
 }
 
 // hasLastCopy reports whether a local log that would be discarded may have records of a missing
@@ -74,11 +96,10 @@ func (t *restoredTopic) hasLastCopy() bool {
 // refuseConflict leaves the choice between two histories to the operator. A cluster cannot tell whether
 // the other one is its successor or only a rehearsal.
 func (t *restoredTopic) refuseConflict() {
-	local, stored := t.conflictingRecords()
+	c := t.conflictingRecords()
 	t.refuse(fmt.Sprintf("the bucket has records of topic %s that this cluster does not know", t.Name),
 		fmt.Sprintf("if this cluster is the original and a copy wrote them, run "+
 			"'moldau tier take-ownership --keep-local', which deletes up to %s from the bucket\n"+
-			"  hint: only if this cluster was restored or recovered, add --replace, "+
-			"which discards up to %s that it has not uploaded",
-			humanize.Plural(stored, "record"), humanize.Plural(local, "record")))
+			"  hint: only if this cluster was restored or recovered, add --replace, which discards %s",
+			humanize.Plural(c.stored, "record"), describeDiscarded(c.local, c.unknownPartitions)))
 }

@@ -25,6 +25,8 @@ type restoredTopic struct {
 	// The highest numbers of records that --replace removes from the brokers, and --keep-local from the bucket.
 	DiscardedLocal  int64 `json:"discardedLocalRecords"`
 	DiscardedRemote int64 `json:"discardedRemoteRecords"`
+	// UncountedPartitions is the number of partitions that DiscardedLocal omits, because their status is unknown.
+	UncountedPartitions int `json:"uncountedPartitions,omitempty"`
 
 	stored      *tiertool.Topic       // the topic as the bucket has it
 	current     []admin.RemoteLogInfo // of an existing topic, by partition
@@ -154,7 +156,7 @@ func (r *tierRestorer) planTopic(t *restoredTopic) {
 	case r.keepLocal: // --keep-local uses the cluster's remote logs, so it needs no manifest
 		// conflictingRecords counts the offsets that follow the cluster's remote logs, on the
 		// brokers and in the bucket. Only one of the two continuations can stay.
-		_, t.DiscardedRemote = t.conflictingRecords()
+		t.DiscardedRemote = t.conflictingRecords().stored
 		t.Uncommitted = 0 // the objects that no manifest lists may be the cluster's own
 	case err != nil && t.WasInCluster:
 		t.refuse(err.Error(), "if this cluster is the original, run 'moldau tier take-ownership --keep-local'")
@@ -175,7 +177,9 @@ func (r *tierRestorer) planTopic(t *restoredTopic) {
 		t.refuse(fmt.Sprintf("another cluster has dropped records of topic %s that this cluster still has", name),
 			"to keep them, run 'moldau tier take-ownership --keep-local'; to drop them here too, add --replace")
 	case r.replace:
-		t.DiscardedLocal, _ = t.conflictingRecords()
+		conflict := t.conflictingRecords()
+		t.DiscardedLocal = conflict.local
+		t.UncountedPartitions = conflict.unknownPartitions
 	}
 }
 
