@@ -268,7 +268,13 @@ func (m *manifest) endBatch() error {
 	if m.batchEnd == 0 {
 		return nil
 	}
+	// After a torn batch, the marker and later entries lie within the announced length. If the marker
+	// became corrupt, they would pass for a part of the batch, unless it is repeated.
+	wasTorn := m.size < m.batchEnd
 	err := m.append(batchMarker(0))
+	if err == nil && wasTorn {
+		err = m.append(batchMarker(0))
+	}
 	if errors.Is(err, commitlog.ErrNoSpace) {
 		return nil
 	}
