@@ -22,7 +22,8 @@ type Application struct {
 	Topology Topology          // as reported by the members; may be partial or empty
 	tasks    map[string]int    // topic to ID of the sub-topology that reads it or uses it as a changelog
 
-	claims map[string]topicClaim // for each topic that is named like an internal one
+	offsets kadm.OffsetResponses  // as committed, with their metadata
+	claims  map[string]topicClaim // for each topic that is named like an internal one
 }
 
 // Assignor names that identify the library of an application.

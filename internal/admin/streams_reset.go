@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -32,7 +33,7 @@ type ResetResult struct {
 	Kept    []KeptTopic    `json:"keptTopics,omitempty"`
 }
 
-// KeptTopic is a topic that a reset has left alone because its name also fits another group.
+// KeptTopic is a topic that a reset has left alone because another group refers to it.
 type KeptTopic struct {
 	Topic string `json:"topic"`
 	Group string `json:"group"`
@@ -69,7 +70,8 @@ func (cl *Client) ResetApplication(ctx context.Context, a *Application, o ResetO
 	for _, p := range a.Group.Partitions {
 		// A topic in Keep may be a real repartition topic, so its offsets change only if Inputs
 		// names it. A changelog with committed offsets is an input from another application.
-		if p.Offset == nil || topicKind(name, p.Topic) == "repartition" || slices.Contains(result.Topics, p.Topic) {
+		isInternal := topicKind(name, p.Topic) == "repartition" || slices.Contains(result.Topics, p.Topic)
+		if p.Offset == nil || isInternal {
 			continue
 		}
 		if before[p.Topic] == nil && len(o.Inputs) == 0 {
@@ -97,17 +99,30 @@ func (cl *Client) ResetApplication(ctx context.Context, a *Application, o ResetO
 	if o.DryRun || len(result.Topics) == 0 {
 		return result, nil
 	}
-	responses, err := cl.kadm.DeleteTopics(ctx, result.Topics...)
+	if err := cl.deleteInternalTopics(ctx, result.Topics); err != nil {
+		// The new offsets have replaced the checkpoints that proved whose the changelogs are.
+		return result, &Error{
+			Message: fmt.Sprintf("the offsets of %s are reset, but its internal topics are not all deleted: %v",
+				name, err),
+			Hint: "do not start the application; repeat the command with: --delete " + strings.Join(result.Topics, ","),
+			Err:  err,
+		}
+	}
+	return result, nil
+}
+
+func (cl *Client) deleteInternalTopics(ctx context.Context, topics []string) error {
+	responses, err := cl.kadm.DeleteTopics(ctx, topics...)
 	if err != nil {
-		return result, Translate(err)
+		return Translate(err)
 	}
 	for _, r := range responses.Sorted() {
 		if r.Err != nil {
-			return result, TranslateError(r.Err, r.Topic, r.ErrMessage)
+			return TranslateError(r.Err, r.Topic, r.ErrMessage)
 		}
 	}
 	cl.AwaitPropagation(ctx) // a restarted application would not recreate a topic that a broker still lists
-	return result, nil
+	return nil
 }
 
 // rejoinWait is how long a live member may take to notice its removal and rejoin. It is slightly

@@ -21,8 +21,8 @@ internal topics, including all state store changelogs. Output topics are not cha
 The application must be stopped.
 
 A name such as app-v2-counts-changelog fits both the applications app and app-v2. Such a
-topic is deleted if the application's group refers to it, and kept if it fits an existing
-group with a longer ID. Otherwise nothing is reset until --delete or --keep names it.
+topic is deleted if the application's group proves to own it, and kept if only a group with
+a longer ID refers to it. Otherwise nothing is reset until --delete or --keep names it.
 
 --to selects a position in each partition: start, end, an offset (42), a distance
 from the end (-10) or from the start (+10), or the first record at or after a time
@@ -99,7 +99,7 @@ func writeResetResult(w io.Writer, r admin.ResetResult, dryRun bool) {
 		fmt.Fprintf(w, "%s %sdeleted\n", t, would)
 	}
 	for _, t := range r.Kept {
-		fmt.Fprintf(w, "%s %skept, because its name also fits the group %s\n", t.Topic, would, printable(t.Group))
+		fmt.Fprintf(w, "%s %skept, because it belongs to the group %s\n", t.Topic, would, printable(t.Group))
 	}
 	if dryRun {
 		fmt.Fprintln(w, "\ndry run: nothing was changed")

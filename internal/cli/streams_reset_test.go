@@ -2,6 +2,8 @@ package cli
 
 import (
 	"testing"
+
+	"github.com/moldau/moldau/internal/testkit/cluster"
 )
 
 // The group of app-v2 has expired, so only their names link its topics to it.
@@ -34,5 +36,35 @@ func TestResetSparesTheTopicsOfOtherApplications(t *testing.T) {
 	s.expectOutput("topic describe "+foreign, exitOK, foreign)
 
 	s.mustRun("", "group", "seek", "app-v2", "--to", "end", "--topic", "in")
-	s.expectOutput("streams reset app", exitOK, foreign+` kept, because its name also fits the group app-v2`)
+	s.expectOutput("streams reset app", exitFailed, `--delete `+foreign+` `)
+}
+
+func TestResetNeedsMoreThanOffsetsAgainstALongerID(t *testing.T) {
+	s := newShell(t, "MOLDAU_BOOTSTRAP="+startTestBroker(t))
+	const foreign = "app-v2-x-repartition"
+	s.mustRun("", "topic", "create", "in")
+	s.mustRun("", "topic", "create", foreign)
+	s.mustRun("", "group", "seek", "app", "--to", "end", "--topic", "in")
+	s.mustRun("", "group", "seek", "app-v2", "--to", "end", "--topic", "in")
+	s.expectOutput("streams reset app", exitFailed, `--delete `+foreign) // neither group refers to it
+
+	s.mustRun("", "group", "seek", "app-v2", "--to", "end", "--topic", foreign)
+	s.expectOutput("streams reset app", exitOK, foreign+` kept, .* app-v2`)
+
+	s.mustRun("", "group", "seek", "app", "--to", "end", "--topic", foreign)
+	s.expectOutput("streams reset app", exitFailed, `--delete `+foreign) // both do
+
+	s.mustRun("", "group", "delete", "app-v2", "--topic", foreign)
+	s.expectOutput("streams reset app", exitFailed, `--delete `+foreign) // only app does
+	s.expectOutput("topic describe "+foreign, exitOK, foreign)
+}
+
+func TestResetThatCannotDeleteNamesItsTopics(t *testing.T) {
+	options := cluster.BrokerOptions(t, t.TempDir(), "delete.topic.enable=false")
+	s := newShell(t, "MOLDAU_BOOTSTRAP="+cluster.StartBroker(t, options).Info().Bootstrap)
+	for _, topic := range []string{"in", "app-a-changelog", "app-b-changelog"} {
+		s.mustRun("", "topic", "create", topic)
+	}
+	s.mustRun("", "group", "seek", "app", "--to", "end", "--topic", "in")
+	s.expectOutput("streams reset app", exitFailed, `--delete app-a-changelog,app-b-changelog\n`)
 }

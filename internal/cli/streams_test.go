@@ -150,7 +150,7 @@ func TestStreamsApplicationLifecycle(t *testing.T) {
 	s.mustRun("", "topic", "create", otherChangelog)
 	t.Cleanup(func() { s.deleteTopic(otherChangelog) })
 	s.mustRun("", "group", "seek", other, "--to", "start", "--topic", topic)
-	s.mustRun("", "streams", "reset", name, "--force", "--to", "+1", "--keep", kept)
+	s.mustRun("", "streams", "reset", name, "--force", "--to", "+1", "--keep", kept+","+otherChangelog)
 	if r := s.run("", "streams", "topology", name); r.code != exitFailed ||
 		!strings.Contains(r.stderr, "application "+name) {
 		t.Errorf("the topology of an application that does not run: %d %s%s", r.code, r.stdout, r.stderr)
