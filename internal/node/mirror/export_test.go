@@ -7,11 +7,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// ListGroups returns the errors with which a mirror lists all groups of a cluster.
-func ListGroups(ctx context.Context, client *kgo.Client) error {
+// ListGroups returns how many groups a mirror finds in a cluster, if it expects the given ones.
+func ListGroups(ctx context.Context, client *kgo.Client, expected ...string) (int, error) {
 	r := groupReader{client: client, cluster: "the source"}
-	r.list(ctx, func(string) bool { return true }, nil /* expected */)
-	return errors.Join(r.errs...)
+	r.list(ctx, func(string) bool { return true }, expected)
+	return len(r.groups), errors.Join(r.errs...)
 }
 
 // ReadSourceConfigs serves the tests that start a cluster, which cannot be in this package.

@@ -50,29 +50,41 @@ func (r *groupReader) fail(group string, err error) {
 	r.errs = append(r.errs, fmt.Errorf("cannot read the group %q in %s: %w", group, r.cluster, err))
 }
 
-// list finds the groups that match. If all brokers have answered, it adds the expected groups that
-// were not listed, without positions: they have been deleted or do not exist yet.
+// list finds the groups that match. If the list is complete, it adds the expected groups that were
+// not listed, without positions: they have been deleted or do not exist yet.
 func (r *groupReader) list(ctx context.Context, matches func(string) bool, expected []string) {
 	r.groups = map[string]mirrortask.Group{}
 	isComplete := true
-	for _, shard := range r.client.RequestSharded(ctx, kmsg.NewPtrListGroupsRequest()) {
-		err := shard.Err
-		if err == nil {
-			err = kerr.ErrorForCode(shard.Resp.(*kmsg.ListGroupsResponse).ErrorCode)
-		}
+	check := func(err error) {
 		if err != nil {
 			isComplete = false
 			r.errs = append(r.errs, fmt.Errorf("cannot list all groups in %s: %w", r.cluster, err))
+		}
+	}
+	// A broker lists the partitions of the offsets topic that it leads, and says nothing about the
+	// others. So each one needs a leader that knows of it, both before and after the request.
+	leaders, err := readCoordinators(ctx, r.client)
+	check(err)
+	check(r.confirmCoordinators(ctx, leaders))
+	shards := r.client.RequestSharded(ctx, kmsg.NewPtrListGroupsRequest())
+	if isComplete {
+		check(r.confirmCoordinators(ctx, leaders))
+	}
+	for _, shard := range shards {
+		if shard.Err != nil {
+			check(shard.Err)
 			continue
 		}
-		for _, listed := range shard.Resp.(*kmsg.ListGroupsResponse).Groups {
+		resp := shard.Resp.(*kmsg.ListGroupsResponse)
+		if err := kerr.ErrorForCode(resp.ErrorCode); err != nil {
+			check(err)
+			continue
+		}
+		for _, listed := range resp.Groups {
 			if matches(listed.Group) {
 				r.add(ctx, listed)
 			}
 		}
-	}
-	if err := r.checkCoordinators(ctx); err != nil {
-		r.errs = append(r.errs, fmt.Errorf("cannot list all groups in %s: %w", r.cluster, err))
 	}
 	for _, name := range expected {
 		if _, ok := r.groups[name]; !ok && isComplete {
@@ -83,21 +95,48 @@ func (r *groupReader) list(ctx context.Context, matches func(string) bool, expec
 	}
 }
 
-// checkCoordinators returns an error if a partition of the offsets topic has no leader. No broker
-// lists the groups of such a partition, or reports that it is missing. A client that may not
-// describe the topic sees no partitions.
-func (r *groupReader) checkCoordinators(ctx context.Context) error {
+// leadership is that of a partition of the offsets topic.
+type leadership struct {
+	broker int32 // negative for none
+	epoch  int32
+}
+
+// readCoordinators returns the leaders of the offsets topic by partition. There are none if the topic
+// does not exist, or if the client may not describe it.
+func readCoordinators(ctx context.Context, from kmsg.Requestor) (map[int32]leadership, error) {
 	req := kmsg.NewPtrMetadataRequest()
 	req.Topics = []kmsg.MetadataRequestTopic{{Topic: kmsg.StringPtr(ident.OffsetsTopic)}}
-	resp, err := req.RequestWith(ctx, r.client)
+	resp, err := req.RequestWith(ctx, from)
 	if err != nil {
-		return err
+		return nil, err
 	}
+	leaders := map[int32]leadership{}
 	for _, topic := range resp.Topics {
 		for _, p := range topic.Partitions {
-			if p.Leader < 0 {
-				return fmt.Errorf("%s-%d has no leader", ident.OffsetsTopic, p.Partition)
+			leaders[p.Partition] = leadership{broker: p.Leader, epoch: p.LeaderEpoch}
+		}
+	}
+	return leaders, nil
+}
+
+// confirmCoordinators returns an error unless each partition has a leader that itself reports the
+// same leadership.
+func (r *groupReader) confirmCoordinators(ctx context.Context, leaders map[int32]leadership) error {
+	views := map[int32]map[int32]leadership{} // by broker
+	for _, partition := range slices.Sorted(maps.Keys(leaders)) {
+		l := leaders[partition]
+		if l.broker < 0 {
+			return fmt.Errorf("%s-%d has no leader", ident.OffsetsTopic, partition)
+		}
+		if views[l.broker] == nil {
+			view, err := readCoordinators(ctx, r.client.Broker(int(l.broker)))
+			if err != nil {
+				return err
 			}
+			views[l.broker] = view
+		}
+		if own, ok := views[l.broker][partition]; !ok || own != l {
+			return fmt.Errorf("the leader of %s-%d has changed", ident.OffsetsTopic, partition)
 		}
 	}
 	return nil

@@ -35,13 +35,20 @@ func TestLeaderlessCoordinatorIsReported(t *testing.T) {
 	patiently.Until(t, "the offsets topic exists", func() bool {
 		return kadm.NewClient(client).FindGroupCoordinators(t.Context(), "g").Ok()
 	})
-	patiently.Until(t, "the list is complete", func() bool { return mirror.ListGroups(t.Context(), client) == nil })
+	patiently.Until(t, "the list is complete", func() bool {
+		found, err := mirror.ListGroups(t.Context(), client, "g")
+		return err == nil && found == 1
+	})
 	cluster.StopBroker(t, second)
 	patiently.Until(t, "one broker is left", hasBrokers(1))
 	fresh, err := kgo.NewClient(kgo.SeedBrokers(address)) // it does not try the stopped broker
 	must(t, err)
 	defer fresh.Close()
-	if err := mirror.ListGroups(t.Context(), fresh); err == nil || !strings.Contains(err.Error(), "has no leader") {
+	found, err := mirror.ListGroups(t.Context(), fresh, "g")
+	if err == nil || !strings.Contains(err.Error(), "has no leader") {
 		t.Errorf("the list has ended with %v", err)
+	}
+	if found > 0 {
+		t.Error("an expected group is taken for deleted although the list is incomplete")
 	}
 }
