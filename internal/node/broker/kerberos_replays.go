@@ -31,12 +31,16 @@ var errVoterSilent = errors.New("the voter has not answered")
 // the same service key. So the replay caches of a majority of the metadata voters must admit the
 // login. Any two majorities have a voter in common, which rejects the second use. A node whose
 // listeners all use TLS asks them too, because a recording from another node can be sent over TLS.
+// In a cluster without a plaintext SASL listener, the node's own cache decides.
 func (b *Broker) admitKerberosLogin(ctx context.Context, a kerberos.Authenticator, serviceHost string) error {
 	local := b.sasl.replays.Admit(ctx, a)
 	if errors.Is(local, kerberos.ErrReplay) {
 		return local
 	}
 	im := b.awaitCurrentImage(ctx)
+	if !b.mayLoginsBeRecorded() {
+		return local
+	}
 	if im == nil {
 		return fmt.Errorf("%w: the node is starting", kerberos.ErrUncertain)
 	}
@@ -74,8 +78,6 @@ func (b *Broker) admitKerberosLogin(ctx context.Context, a kerberos.Authenticato
 		// Too few voters have answered, but the ticket is for this broker alone. Its own cache
 		// decides, so that clients can log in while the quorum is down.
 		return local
-	case !b.sasl.hasPlaintextListener && !anyBrokerHasPlaintextSASL(im):
-		return local // no login can be recorded
 	}
 	return fmt.Errorf("%w: other nodes may accept tickets for %.200q too, and only %d of %d voters have answered",
 		kerberos.ErrUncertain, serviceHost, admitted, len(voters))
@@ -101,16 +103,29 @@ func (b *Broker) askVoter(ctx context.Context, v quorum.Voter, a kerberos.Authen
 	}
 }
 
-// anyBrokerHasPlaintextSASL reports whether a registered broker has a SASL listener without TLS.
-func anyBrokerHasPlaintextSASL(im *metadata.Image) bool {
+// mayLoginsBeRecorded reports whether some node may have a SASL listener without TLS. The metadata has
+// only the listeners of brokers. Of a dedicated controller, only the one that this node uses is known.
+// A node that is still starting goes by the metadata that it has stored.
+func (b *Broker) mayLoginsBeRecorded() bool {
+	if b.sasl.hasPlaintextListener || b.config.ControllerSecurity().Protocol == config.SASLPlaintext {
+		return true
+	}
+	select {
+	case <-b.router.nodesOpen: // the metadata is loaded
+	default:
+		return true
+	}
 	plaintext := config.Listener{Protocol: config.SASLPlaintext}.ProtocolID()
 	isPlaintext := func(e schema.Endpoint) bool { return e.SecurityProtocol == plaintext }
-	for broker := range im.Brokers() {
+	knowsBrokers := false
+	for broker := range b.cluster.Committed().Brokers() {
 		if slices.ContainsFunc(broker.Endpoints, isPlaintext) {
 			return true
 		}
+		knowsBrokers = true
 	}
-	return false
+	isNewNode := !knowsBrokers && b.currentImage() == nil
+	return isNewNode
 }
 
 // isOnlyBrokerOnHost reports whether the broker id, and no other, advertises host.

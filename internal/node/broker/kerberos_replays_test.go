@@ -127,6 +127,23 @@ func TestKerberosLoginWithOnlyTLSNeedsNoMajority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startSASLOverTLS(t, "SASL_SSL")
 		c.isolate(3)
+		began := time.Now()
 		c.mustAdmit(3, 0)
+		if waited := time.Since(began); waited >= voterAnswerTimeout {
+			t.Errorf("the login has waited %v for the voters", waited)
+		}
+	})
+}
+
+// A voter that has just started cannot tell whether a login from before its start is new.
+func TestKerberosLoginWithOnlyTLSIgnoresRestartedVoters(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startSASLOverTLS(t, "SASL_SSL")
+		time.Sleep(2 * time.Minute)
+		for _, id := range []ident.BrokerID{1, 2} {
+			c.kill(id)
+			c.start(id)
+		}
+		c.mustAdmit(3, -time.Minute)
 	})
 }
