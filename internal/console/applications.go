@@ -26,7 +26,7 @@ func listApplications(s *session, r *http.Request) (any, error) {
 		// An application's name is also that of its group.
 		rows[i] = row{a, newGroupRow(admin.GroupSummary{Name: a.Name}, latest.Activity).Lag}
 	}
-	return rows, err
+	return listResult(rows, err)
 }
 
 func describeApplication(s *session, r *http.Request) (any, error) {

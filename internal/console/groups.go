@@ -75,7 +75,7 @@ func listGroups(s *session, r *http.Request) (any, error) {
 	for i, g := range groups {
 		rows[i] = newGroupRow(g, latest.Activity)
 	}
-	return rows, err
+	return listResult(rows, err)
 }
 
 func describeGroup(s *session, r *http.Request) (any, error) {

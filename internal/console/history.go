@@ -180,11 +180,12 @@ func measure(before, after admin.Activity, seconds float64) map[seriesKey]float6
 			values[seriesKey{lag, group}] = math.NaN()
 		}
 	}
+	hasAllGroups := func(a admin.Activity) bool { return a.Committed != nil && !a.LacksGroups }
 	for m, known := range map[metric]bool{
 		produced: before.Topics != nil && after.Topics != nil,
-		consumed: before.Committed != nil && after.Committed != nil,
+		consumed: hasAllGroups(before) && hasAllGroups(after),
 		written:  len(before.Sizes) > 0 && len(after.Sizes) > 0,
-		lag:      after.Committed != nil && !after.LacksGroups,
+		lag:      hasAllGroups(after),
 	} {
 		if !known {
 			values[totalOf(m)] = math.NaN()

@@ -24,7 +24,7 @@ func (c *Console) listQueues(s *session, r *http.Request) (any, error) {
 		return nil, err
 	}
 	defer release()
-	return s.admin.ListQueues(r.Context(), time.Now(), listCountBudget)
+	return listResult(s.admin.ListQueues(r.Context(), time.Now(), listCountBudget))
 }
 
 func (c *Console) describeQueue(s *session, r *http.Request) (any, error) {

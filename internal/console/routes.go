@@ -151,12 +151,33 @@ func (handle apiHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		_, _ = w.Write(image) // fails only if the client has disconnected
 		return
 	}
+	if list, ok := result.(incompleteList); ok {
+		w.Header().Set(warningHeader, list.warning)
+		result = list.rows
+	}
 	w.Header().Set("Content-Type", "application/json")
 	if err != nil {
 		w.WriteHeader(statusOf(err))
 		result = describeError(err)
 	}
 	_ = json.NewEncoder(w).Encode(result) // fails only if the client has disconnected
+}
+
+// warningHeader carries a warning that the page shows above the rows of a list.
+const warningHeader = "X-Moldau-Warning"
+
+// incompleteList is a result whose rows lack those of a coordinator partition without a leader.
+type incompleteList struct {
+	rows    any
+	warning string
+}
+
+// listResult returns the result of a handler for rows from a list that was returned with err.
+func listResult(rows any, err error) (any, error) {
+	if errors.Is(err, admin.ErrIncompleteList) {
+		return incompleteList{rows: rows, warning: err.Error()}, nil
+	}
+	return rows, err
 }
 
 // withBody adapts a handler whose request is JSON.

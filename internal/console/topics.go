@@ -89,7 +89,7 @@ func listTopicGroups(s *session, r *http.Request) (any, error) {
 			rows = append(rows, groupInTopic(g, topic, activity))
 		}
 	}
-	return rows, err
+	return listResult(rows, err)
 }
 
 type newTopic struct {

@@ -16,9 +16,9 @@ type transactionRow struct {
 // listTransactions returns the transactions that are open or ending.
 func (c *Console) listTransactions(s *session, r *http.Request) (any, error) {
 	states := []string{"Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"}
-	listed, err := s.admin.ListTransactions(r.Context(), states)
-	if err != nil {
-		return nil, err
+	listed, listErr := s.admin.ListTransactions(r.Context(), states)
+	if !admin.IsUsableList(listErr) {
+		return nil, listErr
 	}
 	described, err := s.admin.DescribeTxns(r.Context(), listed.TransactionalIDs())
 	if err != nil {
@@ -39,7 +39,7 @@ func (c *Console) listTransactions(s *session, r *http.Request) (any, error) {
 	for i := range open {
 		open[i].MayAbort = mayAbort[open[i].ID]
 	}
-	return open, nil
+	return listResult(open, listErr)
 }
 
 func abortTransaction(ctx context.Context, s *session, req named) (any, error) {

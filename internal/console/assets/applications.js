@@ -21,7 +21,10 @@ export function applicationsPage(page) {
   });
   page.setHeader({ title: 'Streams applications' });
   page.show(list);
-  page.poll(async () => list.update(await get('applications')));
+  page.pollList(
+    () => get('applications'),
+    (rows) => list.update(rows),
+  );
 }
 
 export function applicationPage(page) {

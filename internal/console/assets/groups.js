@@ -45,7 +45,10 @@ export function groupsPage(page) {
   });
   page.setHeader({ title: 'Consumer groups' });
   page.show(list);
-  page.poll(async () => list.update(await get('groups')));
+  page.pollList(
+    () => get('groups'),
+    (rows) => list.update(rows),
+  );
 }
 
 // lagCell shows the records that are waiting, and any that were deleted before they were read.
@@ -271,9 +274,8 @@ export function transactionsPage(page) {
   });
   page.setHeader({ title: 'Open transactions' });
   page.show(list);
-  page.poll(async () =>
-    list.update(
-      (await get('transactions')).map((t) => ({ ...t, age: Math.max(Date.now() - new Date(t.started), 0) / 1000 })),
-    ),
+  page.pollList(
+    () => get('transactions'),
+    (rows) => list.update(rows.map((t) => ({ ...t, age: Math.max(Date.now() - new Date(t.started), 0) / 1000 }))),
   );
 }

@@ -1,5 +1,5 @@
 import { fill, h, link } from './dom.js';
-import { errorNotice } from './widgets.js';
+import { errorNotice, warningNotice } from './widgets.js';
 
 // Page is the content area for one visit of a URL.
 export class Page {
@@ -75,6 +75,17 @@ export class Page {
     this.#failure.append(failure);
     for (const event of ['refresh', 'visibilitychange']) this.listen(event, run);
     queueMicrotask(run);
+  }
+
+  // pollList passes the rows from load to update, and shows a warning while they are incomplete.
+  pollList(load, update) {
+    const warning = h('div.slot');
+    this.#failure.append(warning);
+    this.poll(async () => {
+      const rows = await load();
+      fill(warning, rows.warning && warningNotice(rows.warning));
+      update(rows);
+    });
   }
 
   // listen handles an event of the window until the page is closed.

@@ -59,7 +59,10 @@ export function queuesPage(page) {
   });
   page.setHeader({ title: 'Queues' });
   page.show(list);
-  page.poll(async () => list.update(await get('queues')));
+  page.pollList(
+    () => get('queues'),
+    (rows) => list.update(rows),
+  );
 }
 
 export function queuePage(page) {

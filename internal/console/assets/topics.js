@@ -219,6 +219,9 @@ function consumerTable(page, name) {
       { ...numeric('Lag in this topic', (g) => g.lag), cell: (g) => lagCell(g.lag, g) },
     ],
   });
-  page.poll(async () => groups.update(await get('topic/groups', { name })));
+  page.pollList(
+    () => get('topic/groups', { name }),
+    (rows) => groups.update(rows),
+  );
   return groups;
 }

@@ -13,6 +13,7 @@ export const notice = (tone, title, ...details) =>
     icon({ good: 'ok', info: 'info' }[tone] ?? 'warning'),
     h('div', h('strong', title), details),
   );
+export const warningNotice = (message) => notice('warn', capitalize(message));
 export const errorNotice = (error) =>
   notice('bad', capitalize(error.message), error.hint && h('p', capitalize(error.hint)));
 
