@@ -357,6 +357,19 @@ type GroupSummary struct {
 	Coordinator  int32  `json:"coordinator"`
 }
 
+// FindGroup describes a group without its lag, or returns nil if it does not exist. Unlike ListGroups,
+// it needs only the group's own coordinator.
+func (cl *Client) FindGroup(ctx context.Context, name string) (*GroupDescription, error) {
+	g, _, err := cl.DescribeMembers(ctx, name)
+	switch {
+	case errors.Is(err, kerr.GroupIDNotFound):
+		return nil, nil
+	case err != nil:
+		return nil, err
+	}
+	return &g, nil
+}
+
 // ListGroups returns the groups of all coordinators, sorted by name. It sends ListGroups directly
 // because kadm does not expose the group type. The result may come with ErrIncompleteList.
 func (cl *Client) ListGroups(ctx context.Context, states, types []string) ([]GroupSummary, error) {

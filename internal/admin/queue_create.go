@@ -234,15 +234,11 @@ func (cl *Client) findEarlierLetters(ctx context.Context, spec QueueSpec) (DeadL
 
 // checkQueueGroup fails if a group of the queue's name is in the way, and reports whether it has members.
 func (cl *Client) checkQueueGroup(ctx context.Context, spec QueueSpec, mayUseExisting bool) (bool, error) {
-	groups, err := cl.ListGroups(ctx, nil /* states */, nil /* types */)
-	if err != nil {
-		return false, err
-	}
-	i := slices.IndexFunc(groups, func(g GroupSummary) bool { return g.Name == spec.Name })
+	g, err := cl.FindGroup(ctx, spec.Name)
 	switch {
-	case i < 0:
-		return false, nil
-	case groups[i].Type != "share":
+	case g == nil:
+		return false, err
+	case g.Type != ShareGroupType:
 		return false, &Error{
 			Message: fmt.Sprintf("%s is the name of a consumer group", spec.Name),
 			Hint:    "choose another name for the queue, and name its topic with --topic",
@@ -250,7 +246,7 @@ func (cl *Client) checkQueueGroup(ctx context.Context, spec QueueSpec, mayUseExi
 	case !mayUseExisting:
 		return false, &Error{Message: fmt.Sprintf("share group %s already exists", spec.Name), Hint: useExistingHint}
 	}
-	return groups[i].State != "Empty", nil
+	return g.State != "Empty", nil
 }
 
 // missingTopics returns the topics to create, after the broker has validated them. It fails if an

@@ -171,6 +171,9 @@ func (c *cli) runGroupDelete(ctx context.Context, o groupDeleteOptions) error {
 // deletableGroups returns the existing groups that s selects. A queue consists of a share group and
 // a group for redriving its dead letters. If a pattern matches either, it is reported and left out.
 func (c *cli) deletableGroups(ctx context.Context, cl *client, s *selection) ([]string, error) {
+	if !s.isRegex {
+		return existingGroups(ctx, cl, s.args)
+	}
 	groups, err := cl.admin.ListGroups(ctx, nil /* states */, nil /* types */)
 	if err != nil {
 		return nil, admin.Translate(err)
@@ -179,7 +182,7 @@ func (c *cli) deletableGroups(ctx context.Context, cl *client, s *selection) ([]
 	for _, g := range groups {
 		switch {
 		case !s.matches(g.Name):
-		case s.isRegex && g.BelongsToQueue():
+		case g.BelongsToQueue():
 			fmt.Fprintf(c.stderr, "left out %s, which belongs to a queue; see %s\n",
 				printable(g.Name), c.addFlagsToSuggestions("moldau queue delete"))
 		default:
@@ -188,6 +191,21 @@ func (c *cli) deletableGroups(ctx context.Context, cl *client, s *selection) ([]
 	}
 	slices.Sort(names)
 	return names, nil
+}
+
+// existingGroups returns those of the names that belong to a group, sorted.
+func existingGroups(ctx context.Context, cl *client, names []string) ([]string, error) {
+	existing := []string{}
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
+		g, err := cl.admin.FindGroup(ctx, name)
+		if err != nil {
+			return nil, err
+		}
+		if g != nil {
+			existing = append(existing, name)
+		}
+	}
+	return existing, nil
 }
 
 func (c *cli) deleteGroups(ctx context.Context, cl *client, names []string) error {

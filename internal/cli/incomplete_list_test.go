@@ -48,11 +48,21 @@ func TestListsWithoutACoordinator(t *testing.T) {
 	s.expectOutput("txn list", exitFailed, `(?s)\n[ab] +Ongoing.*`+incomplete)
 	s.expectOutput("streams list", exitFailed, incomplete)
 	s.expectOutput("queue list", exitFailed, incomplete)
-	s.expectOutput("group delete a b --if-exists", exitFailed, incomplete)
+	s.expectOutput("group delete --regex a|b --yes", exitFailed, incomplete)
 	s.expectOutput("txn find-hanging t --older-than 0s", exitFailed, incomplete)
 	for _, producer := range producers {
 		s.expectOutput(fmt.Sprint("txn abort t 0 --producer ", producer), exitFailed, incomplete)
 	}
+
+	// A command for one group needs only its coordinator.
+	served, unserved := "a", "b"
+	if strings.Contains(s.run("", "group", "list").stdout, "\nb ") {
+		served, unserved = unserved, served
+	}
+	s.expectOutput("queue create "+served, exitFailed, "is the name of a consumer group")
+	s.expectOutput("group delete --if-exists "+served, exitOK, served+" deleted")
+	s.expectOutput("group delete --if-exists "+served, exitOK, "^$")
+	s.expectOutput("group delete --if-exists --timeout 1s "+unserved, exitFailed, "")
 }
 
 // openTransactionInT writes a record to the topic t without committing it, and returns the producer ID.
