@@ -8,9 +8,12 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/kit/saturate"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // OpenTxn is a transaction that is open in a partition.
@@ -188,6 +191,9 @@ func (cl *Client) AbortInPartition(
 // checkHanging returns an error unless o is a hanging transaction.
 func (cl *Client) checkHanging(ctx context.Context, o OpenTxn) error {
 	known, err := cl.describeProducerTxns(ctx, o)
+	if err == nil && !slices.ContainsFunc(known, o.isPartOf) {
+		err = cl.checkAllTxnsVisible(ctx)
+	}
 	if err != nil {
 		return &Error{
 			Message: fmt.Sprintf("cannot determine whether the transaction is hanging: %v", err),
@@ -219,4 +225,39 @@ func (cl *Client) checkHanging(ctx context.Context, o OpenTxn) error {
 		}
 	}
 	return err
+}
+
+// checkAllTxnsVisible returns an error unless a transaction that is not listed for this user is
+// unknown to the coordinators. The user must see whether each of their partitions has a leader, and
+// every transactional ID. See CheckAllTopicsVisible for the names that stand for all IDs.
+func (cl *Client) checkAllTxnsVisible(ctx context.Context) error {
+	view, err := readCoordinators(ctx, cl.seed(), ident.TransactionTopic)
+	switch {
+	case err != nil:
+		return Translate(err)
+	case view.isAbsent:
+		return nil
+	case len(view.leaders) == 0:
+		return fmt.Errorf("a coordinator may be missing, and you may not describe %s", ident.TransactionTopic)
+	}
+	acls, err := cl.ListACLs(ctx)
+	if errors.Is(err, kerr.SecurityDisabled) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	ids := []string{"*"}
+	for _, a := range acls {
+		if a.Resource == access.TransactionalID && !slices.Contains(ids, a.Name) {
+			ids = append(ids, a.Name)
+		}
+	}
+	for _, found := range cl.kadm.FindTxnCoordinators(ctx, ids...).Sorted() {
+		if errors.Is(found.Err, kerr.TransactionalIDAuthorizationFailed) {
+			return fmt.Errorf("you may not describe the transactional ID %q", found.Name)
+		} else if found.Err != nil {
+			return Translate(found.Err)
+		}
+	}
+	return nil
 }
