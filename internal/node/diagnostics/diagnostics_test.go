@@ -105,6 +105,16 @@ func TestLongLineIsNotCutInASecret(t *testing.T) {
 	}
 }
 
+func TestLongLineLosesOnlyItsOversizedValues(t *testing.T) {
+	c, logger := newTestCollector()
+	huge := strings.Repeat("x ", lineBytesMax)
+	logger.Info(huge, "topic", "orders", "request", huge, "error", "disk full")
+	const want = `level=INFO msg=[truncated] topic=orders request=[truncated] error="disk full"` + "\n"
+	if got := c.opt.Log.all.String(); !strings.HasSuffix(got, want) {
+		t.Errorf("the line is %.200q", got)
+	}
+}
+
 func TestAbandonedRecordingEnds(t *testing.T) {
 	c, _ := newTestCollector()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)

@@ -1,9 +1,11 @@
 package diagnostics
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 )
@@ -91,7 +93,7 @@ type lineBuffer struct {
 func (b *lineBuffer) Write(p []byte) (int, error) {
 	line := string(p)
 	if len(p) > lineBytesMax {
-		line = string(wholeAttributes(p[:lineBytesMax])) + "[truncated]\n"
+		line = shorten(line)
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -105,23 +107,44 @@ func (b *lineBuffer) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// wholeAttributes returns the complete attributes in the start of a line of slog.TextHandler, which
-// quotes every value that has a space. A value must not be cut: secrets are redacted only when the
-// log is read, and a part of one would not be recognized.
-func wholeAttributes(start []byte) []byte {
-	end := 0
-	isQuoted := false
-	for i := 0; i < len(start); i++ {
-		switch {
-		case start[i] == '\\' && isQuoted:
-			i++ // skips the escaped character
-		case start[i] == '"':
-			isQuoted = !isQuoted
-		case start[i] == ' ' && !isQuoted:
-			end = i + 1
+// shorten replaces the longest values in a line of slog.TextHandler until it fits in lineBytesMax. A
+// value must not be cut: secrets are redacted only when the log is read, and a part of one would not
+// be recognized.
+func shorten(line string) string {
+	attributes := splitAttributes(strings.TrimSuffix(line, "\n"))
+	byLength := func(x, y string) int { return cmp.Compare(len(x), len(y)) }
+	for size := len(line); size > lineBytesMax; {
+		longest := slices.MaxFunc(attributes, byLength)
+		key, _, _ := strings.Cut(longest, "=")
+		replacement := key + "=[truncated]"
+		if len(replacement) < len(longest) {
+			attributes[slices.Index(attributes, longest)] = replacement
+			size -= len(longest) - len(replacement)
+		} else { // the keys alone are too long
+			last := len(attributes) - 1
+			size -= len(attributes[last]) + len(" ")
+			attributes = attributes[:last]
 		}
 	}
-	return start[:end]
+	return strings.Join(attributes, " ") + "\n"
+}
+
+// splitAttributes splits a line of slog.TextHandler, which quotes every value that has a space.
+func splitAttributes(line string) (attributes []string) {
+	start := 0
+	isQuoted := false
+	for i := 0; i < len(line); i++ {
+		switch {
+		case line[i] == '\\' && isQuoted:
+			i++ // skips the escaped character
+		case line[i] == '"':
+			isQuoted = !isQuoted
+		case line[i] == ' ' && !isQuoted:
+			attributes = append(attributes, line[start:i])
+			start = i + 1
+		}
+	}
+	return append(attributes, line[start:])
 }
 
 func (b *lineBuffer) String() string {
