@@ -85,7 +85,8 @@ func (o Options) describeACLs(ctx context.Context) (any, error) {
 	return lines, err
 }
 
-// jsonTask writes the result of read as JSON. After an error, the whole file is missing.
+// jsonTask writes the result of read as JSON. An incomplete list is written, and returned with its
+// error. After any other error, the whole file is missing.
 func (o Options) jsonTask(name string, read func(context.Context) (any, error)) task {
 	return task{"cluster/" + name + ".json", func(ctx context.Context) ([]byte, error) {
 		v, readErr := read(ctx)
