@@ -353,7 +353,7 @@ func (r *redrive) makeDeliverable(ctx context.Context, letters []deadLetter) (in
 func (r *redrive) handleGone(ctx context.Context, l deadLetter) error {
 	// Anyone who may write to the dead-letter topic can name any topic in a header.
 	isOwnTopic := r.queue.mayConsume(l.sourceTopic)
-	canRepublish := l.isCopy && isOwnTopic
+	canRepublish := l.isCopy && isOwnTopic && !l.isFromClient
 	switch {
 	case r.Republish && canRepublish:
 		if err := r.republish(ctx, l); err != nil {
@@ -372,8 +372,13 @@ func (r *redrive) handleGone(ctx context.Context, l deadLetter) error {
 
 func (r *redrive) refusal(l deadLetter, canRepublish bool) error {
 	const skip = "--skip-gone leaves it in the dead-letter topic and continues"
-	hint := "--republish produces its copy again, which every group of the topic receives; " + skip
-	if !canRepublish {
+	var hint string
+	switch {
+	case canRepublish:
+		hint = "--republish produces its copy again, which every group of the topic receives; " + skip
+	case l.isFromClient:
+		hint = "a record that a client has written to the dead-letter topic is never republished; " + skip
+	default:
 		hint = "it cannot be republished, which needs a complete copy and a topic of the queue; " + skip
 	}
 	return &Error{

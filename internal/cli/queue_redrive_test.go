@@ -211,7 +211,9 @@ func TestRedriveDoesNotTrustACopiedDeadLetter(t *testing.T) {
 	s.receives("jobs", "jobs", "a")
 	s.mustRun(copied, "produce", "dlq.jobs", "--json")
 	s.refuses("queue redrive jobs", "a client has written")
-	s.redrives("jobs --skip-gone", admin.RedriveResult{Skipped: 1})
+	s.refuses("queue redrive jobs --republish", "is never republished")
+	s.redrives("jobs --republish --dry-run", admin.RedriveResult{Refused: 1, DryRun: true})
+	s.redrives("jobs --republish --skip-gone", admin.RedriveResult{Skipped: 1})
 	s.awaitCounts("jobs", "")
 
 	// A record that only has the headers of a dead letter does not replace it.
