@@ -336,6 +336,23 @@ func TestSinkReadsDebeziumEvents(t *testing.T) {
 5|NULL|NULL|NULL|NULL|NULL|{"12026-01-01 00:00:00+00","0044-03-15 12:00:00+00 BC",-infinity}`)
 }
 
+func TestSinkReadsTheEnvelopeOfTheSource(t *testing.T) {
+	t.Parallel()
+	const table = `CREATE TABLE t (id int PRIMARY KEY, a timestamp, b timestamp(3), c time, d time(0), e date,
+		f interval)`
+	from := withSource(newRig(t), table)
+	from.exec(`ALTER TABLE t REPLICA IDENTITY FULL;
+		INSERT INTO t VALUES (1, '2026-01-01 00:00:00.000001', '2026-01-01 00:00:00.001', '00:01', '00:01',
+			'2026-01-01', '1 month')`)
+	from.stream("t", "--envelope", "debezium")
+	to := newRigOn(t, from.bootstrap, sharedServer(t))
+	to.exec(table)
+	sink := []string{"sink", to.name, "--topics", from.topic("t"), "--envelope", "debezium"}
+	to.start(sink...).awaitStop("--time-units")
+	to.start(append(sink, "--time-units", "a=us,b=ms,c=us,d=ms")...)
+	to.await(allRows, from.query(allRows))
+}
+
 // The unit of a number does not follow from the precision of its column.
 func TestSinkReadsTimeUnitsFromSchemas(t *testing.T) {
 	t.Parallel()
