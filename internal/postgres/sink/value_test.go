@@ -36,22 +36,37 @@ func TestTimeHasTheUnitOfItsSchema(t *testing.T) {
 		column, logicalType, number string
 		want                        string // empty for a bad record
 	}{
-		{"time", debezium + "MicroTime", "60000000", "00:01:00.000000000"},
-		{"time", debezium + "Time", "43200500", "12:00:00.500000000"},
-		{"time", debezium + "NanoTime", "1000", "00:00:00.000001000"},
-		{"time", connect + "Time", "86400000", "24:00:00.000000000"},
-		{"interval", debezium + "MicroDuration", "-3600000001", "-01:00:00.000001000"},
-		{"interval", connect + "Time", "1", "00:00:00.001000000"},
-		{"timestamp", debezium + "Timestamp", "1000", "1970-01-01 00:00:01"},
-		{"timestamp", debezium + "MicroTimestamp", "1000", "1970-01-01 00:00:00.001"},
-		{"timestamp", debezium + "NanoTimestamp", "-1", "1969-12-31 23:59:59.999999999"},
-		{"timestamp", debezium + "Date", "1", "1970-01-02"},
-		{"date", debezium + "Timestamp", "86400000", "1970-01-02 00:00:00"},
-		{"date", "", "1", "1970-01-02"},
-		{"date", "", "1767225600000", ""},
-		{"timestamp", debezium + "MicroTime", "1", ""},
-		{"time", debezium + "Timestamp", "1", ""},
-		{"timestamptz", debezium + "Timestamp", "1", ""},
+		{column: "time", logicalType: debezium + "MicroTime", number: "60000000", want: "00:01:00.000000000"},
+		{column: "time", logicalType: debezium + "Time", number: "43200500", want: "12:00:00.500000000"},
+		{column: "time", logicalType: debezium + "NanoTime", number: "1000", want: "00:00:00.000001000"},
+		{column: "time", logicalType: connect + "Time", number: "86400000", want: "24:00:00.000000000"},
+		{
+			column:      "interval",
+			logicalType: debezium + "MicroDuration",
+			number:      "-3600000001",
+			want:        "-01:00:00.000001000",
+		},
+		{column: "interval", logicalType: connect + "Time", number: "1", want: "00:00:00.001000000"},
+		{column: "timestamp", logicalType: debezium + "Timestamp", number: "1000", want: "1970-01-01 00:00:01"},
+		{
+			column:      "timestamp",
+			logicalType: debezium + "MicroTimestamp",
+			number:      "1000",
+			want:        "1970-01-01 00:00:00.001",
+		},
+		{
+			column:      "timestamp",
+			logicalType: debezium + "NanoTimestamp",
+			number:      "-1",
+			want:        "1969-12-31 23:59:59.999999999",
+		},
+		{column: "timestamp", logicalType: debezium + "Date", number: "1", want: "1970-01-02"},
+		{column: "date", logicalType: debezium + "Timestamp", number: "86400000", want: "1970-01-02 00:00:00"},
+		{column: "date", number: "1", want: "1970-01-02"},
+		{column: "date", number: "1767225600000"},
+		{column: "timestamp", logicalType: debezium + "MicroTime", number: "1"},
+		{column: "time", logicalType: debezium + "Timestamp", number: "1"},
+		{column: "timestamptz", logicalType: debezium + "Timestamp", number: "1"},
 	} {
 		for _, precision := range []int32{-1, 3} {
 			got, err := newTimeDecoder(c.column, precision).decode(t.Context(), changeEvent(c.logicalType, c.number))

@@ -93,28 +93,43 @@ var topicDamages = map[string]struct {
 	apply func(*globalRig)
 	want  string
 }{
-	"truncated": {(*globalRig).truncate, "a"},
-	"truncated and grown": {func(r *globalRig) {
-		r.truncate()
-		r.produce("xyz")
-	}, "axyz"},
-	"recreated": {func(r *globalRig) {
-		r.createTopic(2)
-		r.produce("x")
-	}, "x"},
-	"recreated and grown": {func(r *globalRig) {
-		r.createTopic(2)
-		r.produce("wxyz")
-	}, "wxyz"},
-	"recreated with fewer partitions": {func(r *globalRig) {
-		r.createTopic(1)
-		r.produce("x")
-	}, "x"},
-	"unread records deleted": {func(r *globalRig) {
-		r.produce("d")
-		r.cluster.DeleteAllRecords()
-		r.produce("xy")
-	}, "xy"},
+	"truncated": {apply: (*globalRig).truncate, want: "a"},
+	"truncated and grown": {
+		apply: func(r *globalRig) {
+			r.truncate()
+			r.produce("xyz")
+		},
+		want: "axyz",
+	},
+	"recreated": {
+		apply: func(r *globalRig) {
+			r.createTopic(2)
+			r.produce("x")
+		},
+		want: "x",
+	},
+	"recreated and grown": {
+		apply: func(r *globalRig) {
+			r.createTopic(2)
+			r.produce("wxyz")
+		},
+		want: "wxyz",
+	},
+	"recreated with fewer partitions": {
+		apply: func(r *globalRig) {
+			r.createTopic(1)
+			r.produce("x")
+		},
+		want: "x",
+	},
+	"unread records deleted": {
+		apply: func(r *globalRig) {
+			r.produce("d")
+			r.cluster.DeleteAllRecords()
+			r.produce("xy")
+		},
+		want: "xy",
+	},
 }
 
 func TestGlobalTableStopsIfItsTopicNoLongerMatches(t *testing.T) {
