@@ -44,8 +44,9 @@ type Cluster interface {
 	// DeleteRecords deletes the records below each position.
 	DeleteRecords(ctx context.Context, before []Position) error
 
-	// Fetch reads with read_committed isolation and waits up to wait for the first byte. Partitions
-	// without new data may be omitted.
+	// Fetch reads with read_committed isolation and waits up to wait for the first byte. If only
+	// some leaders fail, it omits their partitions and returns no error. Every other partition has a
+	// response, even without new data.
 	Fetch(ctx context.Context, from []Position, wait time.Duration) ([]Fetched, error)
 	// Bounds returns the start and end offsets of partitions.
 	Bounds(ctx context.Context, partitions []moldau.TopicPartition) ([]Bounds, error)

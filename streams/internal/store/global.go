@@ -92,38 +92,46 @@ func (g *Global) isResumable(
 			return false, nil
 		}
 	}
-	diverged, err := g.findDiverged(ctx, bounds)
+	var diverged *cluster.Fetched
+	err := g.manager.retrier.Retry(ctx, func() (err error) {
+		diverged, err = g.findDiverged(ctx, bounds)
+		return err
+	})
 	if diverged != nil {
 		rebuilds(diverged.Partition, "the log was truncated below the table's offset")
 	}
 	return diverged == nil, err
 }
 
-// findDiverged returns a partition whose log lacks a batch that the table has read, or nil.
-func (g *Global) findDiverged(ctx context.Context, bounds []cluster.Bounds) (diverged *cluster.Fetched, err error) {
+// findDiverged returns a partition whose log lacks a batch that the table has read, or nil. It
+// returns a retriable error if a leader has not responded.
+func (g *Global) findDiverged(ctx context.Context, bounds []cluster.Bounds) (*cluster.Fetched, error) {
 	from := slices.DeleteFunc(g.Positions(), func(at cluster.Position) bool {
 		return at.Epoch == ident.NoEpoch || at.Offset < bounds[at.Partition].LogStart
 	})
 	if len(from) == 0 {
 		return nil, nil
 	}
-	err = g.manager.retrier.Retry(ctx, func() error {
-		fetched, err := g.manager.config.Cluster.Fetch(ctx, from, 0 /* wait */)
-		if err != nil {
-			return err
+	fetched, err := g.manager.config.Cluster.Fetch(ctx, from, 0 /* wait */)
+	if err != nil {
+		return nil, err
+	}
+	hasResponse := make(map[moldau.TopicPartition]bool)
+	for _, f := range fetched {
+		if f.Diverged != nil || f.Code == errcode.OffsetOutOfRange {
+			return &f, nil
 		}
-		for _, f := range fetched {
-			if f.Diverged != nil || f.Code == errcode.OffsetOutOfRange {
-				diverged = &f
-				return nil
-			}
-			if err := cluster.ErrorFor(f.Code, "read %v", f.TopicPartition); err != nil {
-				return err
-			}
+		if err := cluster.ErrorFor(f.Code, "read %v", f.TopicPartition); err != nil {
+			return nil, err
 		}
-		return nil
-	})
-	return diverged, err
+		hasResponse[f.TopicPartition] = true
+	}
+	for _, at := range from {
+		if !hasResponse[at.TopicPartition] {
+			return nil, cluster.ErrorFor(errcode.LeaderNotAvailable, "read %v", at.TopicPartition)
+		}
+	}
+	return nil, nil
 }
 
 // Invalidate forgets all positions, so that the next Open clears the rows. They stay until then,

@@ -1,8 +1,10 @@
 package taskrunner
 
 import (
+	"context"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/errcode"
@@ -17,16 +19,32 @@ import (
 // partition.
 type globalRig struct {
 	*testing.T
-	cluster   *memory.Cluster
+	cluster   *faultyCluster
 	engine    state.Engine
 	partition moldau.TopicPartition
 	instance  *Instance
 	converted int // the records that the current instance has read
 }
 
+// faultyCluster alters the responses of a cluster.
+type faultyCluster struct {
+	*memory.Cluster
+	nextFetch func(from []cluster.Position) ([]cluster.Fetched, error) // if set, it serves one fetch
+}
+
+func (c *faultyCluster) Fetch(
+	ctx context.Context, from []cluster.Position, wait time.Duration,
+) ([]cluster.Fetched, error) {
+	if serve := c.nextFetch; serve != nil {
+		c.nextFetch = nil
+		return serve(from)
+	}
+	return c.Cluster.Fetch(ctx, from, wait)
+}
+
 // newGlobalRig returns a rig whose instance has loaded the keys a, b and c.
 func newGlobalRig(t *testing.T) *globalRig {
-	r := &globalRig{T: t, cluster: memory.New(), engine: state.NewMemory()}
+	r := &globalRig{T: t, cluster: &faultyCluster{Cluster: memory.New()}, engine: state.NewMemory()}
 	r.createTopic(2)
 	r.produce("abc")
 	r.start()
@@ -186,4 +204,14 @@ func TestGlobalTableSurvivesLeaderChanges(t *testing.T) {
 	if r.converted != 0 {
 		t.Errorf("%d records were read again after a restart", r.converted)
 	}
+}
+
+func TestGlobalTableIsNotResumedWithoutAResponse(t *testing.T) {
+	t.Parallel()
+	r := newGlobalRig(t)
+	r.truncate()
+	r.produce("xy") // up to the table's offset, so that only the leader epoch differs
+	r.cluster.nextFetch = func([]cluster.Position) ([]cluster.Fetched, error) { return nil, nil }
+	r.start()
+	r.expectKeys("axy")
 }
