@@ -117,14 +117,7 @@ func (g *globals) open(ctx context.Context, t *GlobalTable, now moldau.Timestamp
 func (g *globals) catchUp(ctx context.Context, t *GlobalTable, ends []cluster.Bounds, now moldau.Timestamp) error {
 	lastLogged := g.instance.now()
 	for {
-		var from []cluster.Position
-		var remaining moldau.Offset
-		for p, at := range t.rows.Positions() {
-			if at.Offset < ends[p].LastStable {
-				from = append(from, at)
-				remaining += ends[p].LastStable - at.Offset
-			}
-		}
+		from, remaining := t.unread(ends)
 		if len(from) == 0 {
 			return nil
 		}
@@ -132,22 +125,41 @@ func (g *globals) catchUp(ctx context.Context, t *GlobalTable, ends []cluster.Bo
 			lastLogged = g.instance.now()
 			g.instance.log("loading global table", nil, "topic", t.topic, "remaining", remaining)
 		}
-		err := g.instance.retry(ctx, func() error {
-			fetched, err := g.instance.cluster.Fetch(ctx, from, fetchWait)
-			if err != nil {
-				return err
-			}
-			for i := range fetched {
-				if err := g.update(ctx, t, &fetched[i], now); err != nil {
-					return err
-				}
-			}
-			return nil
-		})
-		if err != nil {
+		if err := g.instance.retry(ctx, func() error { return g.fetchUnread(ctx, t, ends, now) }); err != nil {
 			return err
 		}
 	}
+}
+
+// unread returns the positions that are below the last stable offsets in ends, and their total
+// distance from those.
+func (g *GlobalTable) unread(ends []cluster.Bounds) (from []cluster.Position, remaining moldau.Offset) {
+	for p, at := range g.rows.Positions() {
+		if at.Offset < ends[p].LastStable {
+			from = append(from, at)
+			remaining += ends[p].LastStable - at.Offset
+		}
+	}
+	return from, remaining
+}
+
+// fetchUnread fetches once for the partitions that have not reached ends, and applies the responses.
+// It looks up the positions itself, because a failed attempt may have moved some of them.
+func (g *globals) fetchUnread(ctx context.Context, t *GlobalTable, ends []cluster.Bounds, now moldau.Timestamp) error {
+	from, _ := t.unread(ends)
+	if len(from) == 0 {
+		return nil
+	}
+	fetched, err := g.instance.cluster.Fetch(ctx, from, fetchWait)
+	if err != nil {
+		return err
+	}
+	for i := range fetched {
+		if err := g.update(ctx, t, &fetched[i], now); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // positions returns the next fetch position of every global partition. Newly added partitions start

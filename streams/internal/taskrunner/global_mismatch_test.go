@@ -215,3 +215,18 @@ func TestGlobalTableIsNotResumedWithoutAResponse(t *testing.T) {
 	r.start()
 	r.expectKeys("axy")
 }
+
+func TestGlobalTableRetriesFromItsCurrentPositions(t *testing.T) {
+	t.Parallel()
+	r := newGlobalRig(t)
+	r.engine = state.NewMemory()
+	// One response moves a partition to its new log start offset, and fails for the other.
+	r.cluster.nextFetch = func(from []cluster.Position) ([]cluster.Fetched, error) {
+		r.noError(r.cluster.DeleteRecords(t.Context(), []cluster.Position{cluster.At(r.partition, 1)}))
+		fetched, err := r.cluster.Fetch(t.Context(), from, 0 /* wait */)
+		other := moldau.TopicPartition{Topic: "shops", Partition: 0}
+		return append(fetched, cluster.Fetched{TopicPartition: other, Code: errcode.LeaderNotAvailable}), err
+	}
+	r.start()
+	r.expectKeys("bc")
+}
