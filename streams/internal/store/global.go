@@ -3,6 +3,7 @@ package store
 import (
 	"context"
 	"encoding/binary"
+	"fmt"
 	"slices"
 
 	"github.com/moldau/moldau"
@@ -55,13 +56,12 @@ func (g *Global) Open(ctx context.Context, count int32, now moldau.Timestamp) ([
 	if err != nil {
 		return nil, err
 	}
-	isResumable, err := g.isResumable(ctx, bounds, log, now)
+	reason, err := g.staleReason(ctx, bounds, log, now)
 	if err != nil {
 		return nil, err
 	}
-	if !isResumable {
-		g.parts[0].clear() // the rows of all partitions
-		if err := g.Invalidate(ctx); err != nil {
+	if reason != "" {
+		if err := g.clear(ctx, bounds, reason); err != nil {
 			return nil, err
 		}
 	}
@@ -74,22 +74,17 @@ func (g *Global) Open(ctx context.Context, count int32, now moldau.Timestamp) ([
 	return bounds, nil
 }
 
-// isResumable reports whether the rows can be brought up to date from the loaded positions.
-func (g *Global) isResumable(
+// staleReason returns why the rows cannot be brought up to date from the loaded positions, or "".
+func (g *Global) staleReason(
 	ctx context.Context, bounds []cluster.Bounds, log cluster.Description, now moldau.Timestamp,
-) (bool, error) {
+) (string, error) {
 	// Without a position, any rows are left from Invalidate, or from partitions of an earlier topic.
 	if !slices.ContainsFunc(g.parts, func(s *Store) bool { return s.position > 0 }) {
-		return false, nil
-	}
-	rebuilds := func(partition int32, reason string) {
-		g.manager.config.Logger.Info("rebuilding global table",
-			"topic", g.topic, "partition", partition, "reason", reason)
+		return "the rows have no offsets, as after the table has ceased to match its topic", nil
 	}
 	for p, s := range g.parts {
 		if reason := s.staleReason(bounds[p], log, now); reason != "" {
-			rebuilds(s.partition, reason)
-			return false, nil
+			return fmt.Sprintf("partition %d: %s", p, reason), nil
 		}
 	}
 	var diverged *cluster.Fetched
@@ -97,10 +92,30 @@ func (g *Global) isResumable(
 		diverged, err = g.findDiverged(ctx, bounds)
 		return err
 	})
-	if diverged != nil {
-		rebuilds(diverged.Partition, "the log was truncated below the table's offset")
+	if diverged == nil {
+		return "", err
 	}
-	return diverged == nil, err
+	return fmt.Sprintf("partition %d: the log was truncated below the table's offset", diverged.Partition), nil
+}
+
+// clear deletes the rows and positions of all partitions. It warns if there are rows, because the
+// topic may no longer have them.
+func (g *Global) clear(ctx context.Context, bounds []cluster.Bounds, reason string) error {
+	rows := g.parts[0] // all rows have its key prefix
+	isEmpty, err := rows.Empty()
+	if err != nil {
+		return err
+	}
+	if !isEmpty {
+		var offsets moldau.Offset
+		for _, b := range bounds {
+			offsets += b.LastStable - b.LogStart
+		}
+		g.manager.config.Logger.Warn("clearing global table; it will have only the rows that its topic has now",
+			"topic", g.topic, "offsets_in_topic", offsets, "reason", reason)
+	}
+	rows.clear()
+	return g.Invalidate(ctx)
 }
 
 // findDiverged returns a partition whose log lacks a batch that the table has read, or nil. It

@@ -2,6 +2,7 @@ package taskrunner
 
 import (
 	"context"
+	"log/slog"
 	"strings"
 	"testing"
 	"time"
@@ -23,6 +24,7 @@ type globalRig struct {
 	engine    state.Engine
 	partition moldau.TopicPartition
 	instance  *Instance
+	log       strings.Builder
 	converted int // the records that the current instance has read
 }
 
@@ -86,7 +88,8 @@ func (r *globalRig) start() {
 		return nil
 	}
 	plan := &Plan{Globals: []Global{{Topic: "shops", Store: StoreSpec{Name: "shops"}, Convert: count}}}
-	r.instance = New(r.cluster, plan, Config{Engine: r.engine})
+	logger := slog.New(slog.NewTextHandler(&r.log, nil))
+	r.instance = New(r.cluster, plan, Config{Engine: r.engine, Logger: logger})
 	r.noError(r.instance.globals.load(r.Context(), moldau.Timestamp(r.instance.now().UnixMilli())))
 }
 
@@ -102,6 +105,13 @@ func (r *globalRig) expectKeys(want string) {
 	r.noError(rows.GetMany(all, func(i int, _ []byte, _ moldau.Timestamp) { got += string(all[i]) }))
 	if got != want {
 		r.Errorf("the table has the keys %q, want %q", got, want)
+	}
+}
+
+func (r *globalRig) expectWarnings(message string, want int) {
+	r.Helper()
+	if got := strings.Count(r.log.String(), `level=WARN msg="`+message); got != want {
+		r.Errorf("got %d warnings %q, want %d:\n%s", got, message, want, &r.log)
 	}
 }
 
@@ -167,6 +177,7 @@ func TestGlobalTableStopsIfItsTopicNoLongerMatches(t *testing.T) {
 			r.expectKeys("abc") // a task that has not stopped yet must not find a partial table
 			r.start()
 			r.expectKeys(damage.want)
+			r.expectWarnings("clearing global table", 1)
 		})
 	}
 }
@@ -179,6 +190,7 @@ func TestGlobalTableIsRebuiltIfItsTopicChangedWhileStopped(t *testing.T) {
 			damage.apply(r)
 			r.start()
 			r.expectKeys(damage.want)
+			r.expectWarnings("clearing global table", 1)
 		})
 	}
 }
