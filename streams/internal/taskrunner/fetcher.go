@@ -225,7 +225,7 @@ func (ft *Fetcher) planFetches(now time.Time) (requests []*fetchRequest) {
 		}
 	}
 	ft.mu.Unlock()
-	for _, at := range ft.instance.globals.positions() {
+	for _, at := range ft.instance.globals.positions(now) {
 		if request := requestFor(at.TopicPartition); request != nil {
 			request.from = append(request.from, at)
 		}

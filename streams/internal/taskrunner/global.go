@@ -6,9 +6,11 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/store"
@@ -25,11 +27,18 @@ type GlobalTable struct {
 	rows     *store.Global
 	failed   map[string]*globalRecordError // by key, the records that the initial load could not convert
 	mismatch error                         // set once the topic no longer matches the rows
+	waits    map[int32]*leaderWait         // by partition
 	count    atomic.Int64                  // the number of changes so far
 	mu       struct {
 		sync.Mutex
 		changed []string // the keys of the most recent changes, oldest first
 	}
+}
+
+// leaderWait is the state of a global partition whose fetch has failed.
+type leaderWait struct {
+	retryAt      time.Time         // no fetch before this time
+	awaitedEpoch ident.LeaderEpoch // keeps a wait for the same leader from being logged twice
 }
 
 // maxChangedKeys is the number of changed keys that are guaranteed to be retained for Changed.
@@ -162,21 +171,33 @@ func (g *globals) fetchUnread(ctx context.Context, t *GlobalTable, ends []cluste
 	return nil
 }
 
-// positions returns the next fetch position of every global partition. Newly added partitions start
-// at offset 0.
-func (g *globals) positions() (from []cluster.Position) {
+// positions returns the next fetch position of every global partition that is not backing off.
+// Newly added partitions start at offset 0.
+func (g *globals) positions(now time.Time) (from []cluster.Position) {
 	for _, t := range g.tables {
 		n, _ := g.instance.cachedPartitionCount(t.topic)
 		t.rows.Grow(n)
-		from = append(from, t.rows.Positions()...)
+		for _, at := range t.rows.Positions() {
+			if wait := t.waits[at.Partition]; wait == nil || !now.Before(wait.retryAt) {
+				from = append(from, at)
+			}
+		}
 	}
 	return from
 }
 
-// handleFetch applies a fetch response for a global partition.
+// handleFetch applies a fetch response for a global partition. After a retriable error code only
+// that partition backs off, so that it does not slow the others of its broker.
 func (g *globals) handleFetch(ctx context.Context, f *cluster.Fetched) error {
 	at := slices.IndexFunc(g.tables, func(t *GlobalTable) bool { return t.topic == f.Topic })
-	return g.update(ctx, g.tables[at], f, moldau.Timestamp(g.instance.now().UnixMilli()))
+	t := g.tables[at]
+	now := g.instance.now()
+	err := g.update(ctx, t, f, moldau.Timestamp(now.UnixMilli()))
+	if f.Code != errcode.None && cluster.IsRetriable(err) {
+		getOrCreate(&t.waits, f.Partition).retryAt = now.Add(retryDelay)
+		return nil
+	}
+	return err
 }
 
 // update applies a fetch response, unless the partition cannot be read at the table's position.

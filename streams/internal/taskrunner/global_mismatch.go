@@ -35,6 +35,10 @@ func (g *globals) handleInvalidPosition(
 	from := t.rows.Position(f.Partition)
 	to, reason, err := i.fetcher.resetPosition(ctx, from, f, isRecreated)
 	if errors.Is(err, errDeposedLeader) { // the error is retriable
+		if wait := getOrCreate(&t.waits, f.Partition); wait.awaitedEpoch != from.Epoch {
+			wait.awaitedEpoch = from.Epoch
+			i.log("waiting for the current leader", err, "partition", f.TopicPartition)
+		}
 		return errors.Join(err, i.findLeaders(ctx, []cluster.Position{from}))
 	}
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/testkit/poll"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/cluster/memory"
 	"github.com/moldau/moldau/streams/internal/store"
@@ -32,6 +33,17 @@ type globalRig struct {
 type faultyCluster struct {
 	*memory.Cluster
 	nextFetch func(from []cluster.Position) ([]cluster.Fetched, error) // if set, it serves one fetch
+	isDeposed bool                                                     // offsets are listed by the previous leader
+}
+
+func (c *faultyCluster) Bounds(ctx context.Context, partitions []moldau.TopicPartition) ([]cluster.Bounds, error) {
+	bounds, err := c.Cluster.Bounds(ctx, partitions)
+	if c.isDeposed {
+		for i := range bounds {
+			bounds[i].LeaderEpoch--
+		}
+	}
+	return bounds, err
 }
 
 func (c *faultyCluster) Fetch(
@@ -241,4 +253,36 @@ func TestGlobalTableRetriesFromItsCurrentPositions(t *testing.T) {
 	}
 	r.start()
 	r.expectKeys("bc")
+}
+
+func TestGlobalPartitionWaitsForItsLeaderAlone(t *testing.T) {
+	t.Parallel()
+	for code, warnings := range map[errcode.Code]int{errcode.OffsetOutOfRange: 1, errcode.LeaderNotAvailable: 0} {
+		r := newGlobalRig(t)
+		r.noError(r.cluster.Truncate(r.partition, 3)) // a new leader with all records
+		r.produce("d")
+		r.noError(r.instance.fetcher.fetchNow(t.Context()))
+
+		r.cluster.isDeposed = true
+		before := r.instance.now()
+		for range 2 {
+			failed := &cluster.Fetched{TopicPartition: r.partition, Code: code}
+			if err := r.instance.globals.handleFetch(t.Context(), failed); err != nil {
+				t.Errorf("%v: all partitions of the broker back off after the error %v", code, err)
+			}
+		}
+		r.expectWarnings("waiting for the current leader", warnings)
+		requests := r.instance.fetcher.planFetches(before)
+		if len(requests) != 1 || len(requests[0].from) != 1 || requests[0].from[0].TopicPartition == r.partition {
+			t.Errorf("%v: the next fetch is not for the other partition alone", code)
+		}
+
+		r.cluster.isDeposed = false
+		r.produce("e")
+		poll.Until(t, "the partition is fetched again", func() bool {
+			r.noError(r.instance.fetcher.fetchNow(t.Context()))
+			return r.converted == 5
+		})
+		r.expectKeys("abcde")
+	}
 }
