@@ -59,7 +59,8 @@ type Options struct {
 	IgnoreFields    []string // fields that are not written
 	IgnoreKeyFields []string // fields of the records' keys that the primary key may lack
 	// TimeUnits has the units of Debezium's numbers for dates, times and intervals, by FIELD or
-	// TOPIC.FIELD. A unit in the record's schema takes precedence.
+	// TOPIC.FIELD. A unit in the record's schema takes precedence. Only an entry with a topic applies
+	// to a date column.
 	TimeUnits map[string]time.Duration
 }
 

@@ -64,15 +64,17 @@ func (d *decoder) unitOf(topic string, object document, c *column) timeUnit {
 	if unit := d.schemaUnits(object)[c.Name]; unit != (timeUnit{}) {
 		return unit
 	}
-	for _, name := range []string{topic + "." + c.Name, c.Name} {
-		if length, ok := d.options.TimeUnits[name]; ok {
-			return timeUnit{length: length, isSinceEpoch: c.isSinceEpoch(), isDeclared: true}
-		}
-	}
-	if c.BuiltInName == "date" { // a date is in days in every mode
+	length := d.options.TimeUnits[topic+"."+c.Name]
+	if length == 0 && c.BuiltInName == "date" {
+		// A date is in days in every mode. An entry without a topic may be meant for a timestamp of
+		// the same name in another topic.
 		return timeUnit{length: day, isSinceEpoch: true}
 	}
-	return timeUnit{}
+	length = cmp.Or(length, d.options.TimeUnits[c.Name])
+	if length == 0 {
+		return timeUnit{}
+	}
+	return timeUnit{length: length, isSinceEpoch: c.isSinceEpoch(), isDeclared: true}
 }
 
 // schemaUnits returns the units that the schema of object names, by field. It parses each schema

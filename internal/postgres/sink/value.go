@@ -194,7 +194,7 @@ func dateText(days int64) ([]byte, error) {
 	case days == postgres.DebeziumMinusInfiniteDate:
 		return []byte("-infinity"), nil
 	case days != int64(int32(days)):
-		return nil, errors.New("the number is too large for days; name its unit with --time-units")
+		return nil, errors.New("the number is too large for days; name its unit with --time-units TOPIC.FIELD=UNIT")
 	}
 	return formatTime(time.Unix(days*24*60*60, 0), "-01-02"), nil
 }

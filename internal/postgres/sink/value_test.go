@@ -103,6 +103,20 @@ func TestTimeUnitsOfTheOptions(t *testing.T) {
 	expect(changeEvent("", "[1000,null]"), `{"00:00:01.000000000",NULL}`)
 }
 
+func TestOnlyAUnitWithATopicAppliesToADate(t *testing.T) {
+	d := newTimeDecoder("date", -1)
+	d.options.TimeUnits = map[string]time.Duration{"c": time.Microsecond}
+	got, err := d.decode(t.Context(), changeEvent("", "20454"))
+	if err != nil || string(got.texts[0]) != "2026-01-01" {
+		t.Errorf("without a topic: got %q, %v", got.texts[0], err)
+	}
+	d.options.TimeUnits["t.c"] = time.Millisecond
+	got, err = d.decode(t.Context(), changeEvent("", "1767225600000"))
+	if err != nil || string(got.texts[0]) != "2026-01-01 00:00:00" {
+		t.Errorf("with a topic: got %q, %v", got.texts[0], err)
+	}
+}
+
 func TestTimestampInAnotherUnitThanDeclaredIsABadRecord(t *testing.T) {
 	for number, unit := range map[string]time.Duration{
 		"1767225600001":    time.Microsecond,
