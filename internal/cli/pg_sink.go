@@ -68,6 +68,8 @@ copies with the same NAME stand by.`,
 	flags.Var(newEnumFlag(&envelope, "none", "none", "debezium"), "envelope", "what surrounds the row in a value")
 	flags.StringSliceVar(&timeUnits, "time-units", nil,
 		"units of Debezium's times in records without a schema, each as [TOPIC.]FIELD=UNIT with days, ms, us or ns")
+	flags.BoolVar(&options.TrustTimeUnits, "trust-time-units", false,
+		"accept timestamps that suggest a mistake in --time-units: after the year 9999, or in early 1970")
 	flags.BoolVar(&options.DeadLetters, "dead-letters", false,
 		"put bad records into the table moldau_dead_letters instead of stopping")
 	flags.BoolVar(&options.AllowRounding, "allow-rounding", false, "let columns round numbers and times")

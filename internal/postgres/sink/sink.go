@@ -62,6 +62,8 @@ type Options struct {
 	// TOPIC.FIELD. A unit in the record's schema takes precedence. Only an entry with a topic applies
 	// to a date column.
 	TimeUnits map[string]time.Duration
+	// TrustTimeUnits accepts timestamps that suggest a mistake in TimeUnits.
+	TrustTimeUnits bool
 }
 
 // Sink is one copy of a sink connector.

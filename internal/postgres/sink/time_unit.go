@@ -17,8 +17,8 @@ type timeUnit struct {
 	length time.Duration
 	// isSinceEpoch is true for a date or a timestamp, and false for a time of day or an interval.
 	isSinceEpoch bool
-	// isDeclared means that the user has named the unit, and may be mistaken.
-	isDeclared bool
+	// mayBeWrong means that the user has named the unit, and has not set Options.TrustTimeUnits.
+	mayBeWrong bool
 }
 
 const day = 24 * time.Hour
@@ -74,7 +74,7 @@ func (d *decoder) unitOf(topic string, object document, c *column) timeUnit {
 	if length == 0 {
 		return timeUnit{}
 	}
-	return timeUnit{length: length, isSinceEpoch: c.isSinceEpoch(), isDeclared: true}
+	return timeUnit{length: length, isSinceEpoch: c.isSinceEpoch(), mayBeWrong: !d.options.TrustTimeUnits}
 }
 
 // schemaUnits returns the units that the schema of object names, by field. It parses each schema

@@ -208,8 +208,9 @@ func timestampText(n int64, unit timeUnit) ([]byte, error) {
 	}
 	perSecond := int64(time.Second / unit.length)
 	t := time.Unix(n/perSecond, n%perSecond*int64(unit.length)).UTC()
-	if unit.isDeclared && seemsMisread(t, unit.length) {
-		return nil, errors.New("the number seems to have another unit than --time-units says")
+	if unit.mayBeWrong && seemsMisread(t, unit.length) {
+		return nil, errors.New("the number seems to have another unit than --time-units says; " +
+			"if the unit is right, add --trust-time-units")
 	}
 	return formatTime(t, "-01-02 15:04:05.999999999"), nil
 }

@@ -131,6 +131,20 @@ func TestTimestampInAnotherUnitThanDeclaredIsABadRecord(t *testing.T) {
 	}
 }
 
+func TestTrustedUnitAllowsAnyTimestamp(t *testing.T) {
+	d := newTimeDecoder("timestamp", -1)
+	d.options.TimeUnits = map[string]time.Duration{"c": time.Microsecond}
+	d.options.TrustTimeUnits = true
+	for number, want := range map[string]string{
+		"253402300800000000": "10000-01-01 00:00:00",
+		"172800000001":       "1970-01-03 00:00:00.000001",
+	} {
+		if got, err := d.decode(t.Context(), changeEvent("", number)); err != nil || string(got.texts[0]) != want {
+			t.Errorf("got %q, %v, want %q", got.texts[0], err, want)
+		}
+	}
+}
+
 func TestTimeInAKeyHasTheUnitOfTheKeysSchema(t *testing.T) {
 	d := newTimeDecoder("timestamp", -1)
 	d.table.columns[0].KeyEquals = "="
