@@ -21,7 +21,16 @@ type offsetRange struct{ start, end int64 }
 // Compaction leaves gaps, and so do the records of aborted transactions, which the client omits.
 // Markers leave none, because they are among the records. Aborted records that compaction has
 // removed as well cannot be told from tombstones.
+//
+// It may wait for the brokers, so it must not run inside a database transaction.
 func (s *session) checkGaps(ctx context.Context, f *feed, records []*kgo.Record) error {
+	if len(f.suspectGaps(records)) == 0 {
+		return nil
+	}
+	// Another copy may have applied the records, or an operator may have accepted the gaps.
+	if err := s.reloadPositions(ctx, f); err != nil {
+		return err
+	}
 	for partition, gaps := range f.suspectGaps(records) {
 		isComplete, err := s.hasEveryOffset(ctx, f.Topic, partition, gaps)
 		if err != nil {

@@ -126,21 +126,26 @@ func (s *session) insertPositions(f *feed) string {
 
 func quote(text string) string { return "'" + strings.ReplaceAll(text, "'", "''") + "'" }
 
+// reloadPositions reads the positions again, and fails if somebody else has changed the offsets.
+func (s *session) reloadPositions(ctx context.Context, f *feed) error {
+	known := f.positions
+	if err := s.loadPositions(ctx, f); err != nil {
+		return err
+	}
+	if !maps.EqualFunc(known, f.positions, func(a, b position) bool { return a.next == b.next }) {
+		return errFenced
+	}
+	return nil
+}
+
 // advancePositions stores the offsets that follow the records, if nobody else has changed them. It
 // updates f before the transaction commits. That is safe, because f is discarded if the transaction
 // fails.
 func (s *session) advancePositions(ctx context.Context, f *feed, records []*kgo.Record) error {
-	stored := f.positions
-	if err := s.loadPositions(ctx, f); err != nil {
+	if err := s.reloadPositions(ctx, f); err != nil {
 		return err
 	}
-	if !maps.EqualFunc(stored, f.positions, func(a, b position) bool { return a.next == b.next }) {
-		return errFenced
-	}
-	if err := s.checkGaps(ctx, f, records); err != nil {
-		return err
-	}
-	stored = maps.Clone(f.positions)
+	stored := maps.Clone(f.positions)
 	for _, r := range records {
 		p := f.positions[r.Partition]
 		p.next, p.leaderEpoch = r.Offset+1, r.LeaderEpoch

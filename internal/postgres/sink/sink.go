@@ -270,6 +270,11 @@ func (s *session) explainFetchError(failed kgo.FetchError) error {
 // commit writes a batch and its offsets in one transaction. It also checks the table of each feed
 // in the batch, even if the feed has no records.
 func (s *session) commit(ctx context.Context, b batch) error {
+	for f, records := range b {
+		if err := s.checkGaps(ctx, f, records); err != nil {
+			return err
+		}
+	}
 	// A deferred constraint would fail at the commit, where no record can be blamed.
 	if _, err := s.conn.Exec(ctx, "BEGIN READ WRITE; SET CONSTRAINTS ALL IMMEDIATE"); err != nil {
 		return err
@@ -295,8 +300,13 @@ func (s *session) commit(ctx context.Context, b batch) error {
 
 // applyRecords does one feed's part of a transaction.
 func (s *session) applyRecords(ctx context.Context, f *feed, records []*kgo.Record) (outcome, error) {
+	hadKey := f.table.hasKey()
 	if err := s.lockTable(ctx, f); err != nil {
 		return outcome{}, err
+	}
+	// checkGaps ignores a table without a key. The next session checks the records again.
+	if !hadKey && len(f.suspectGaps(records)) > 0 {
+		return outcome{}, fmt.Errorf("%s has gained a primary key", f.table.name)
 	}
 	if err := s.advancePositions(ctx, f, records); err != nil {
 		return outcome{}, err
