@@ -351,11 +351,9 @@ func (r *redrive) makeDeliverable(ctx context.Context, letters []deadLetter) (in
 
 // handleGone republishes, skips or refuses a letter whose original is gone.
 func (r *redrive) handleGone(ctx context.Context, l deadLetter) error {
-	// Anyone who may write to the dead-letter topic can name any topic in a header.
-	isOwnTopic := r.queue.mayConsume(l.sourceTopic)
-	canRepublish := l.isCopy && isOwnTopic && !l.isFromClient
+	obstacle := r.republishObstacle(l)
 	switch {
-	case r.Republish && canRepublish:
+	case r.Republish && obstacle == "":
 		if err := r.republish(ctx, l); err != nil {
 			return err
 		}
@@ -365,22 +363,27 @@ func (r *redrive) handleGone(ctx context.Context, l deadLetter) error {
 	case r.DryRun:
 		r.result.Refused++
 	default:
-		return r.refusal(l, canRepublish)
+		return r.refusal(l, obstacle)
 	}
 	return nil
 }
 
-func (r *redrive) refusal(l deadLetter, canRepublish bool) error {
-	const skip = "--skip-gone leaves it in the dead-letter topic and continues"
-	var hint string
+// republishObstacle returns why a letter must not be republished, or "".
+func (r *redrive) republishObstacle(l deadLetter) string {
+	// Anyone who may write to the dead-letter topic can name any topic in a header.
+	isOwnTopic := r.queue.mayConsume(l.sourceTopic)
 	switch {
-	case canRepublish:
-		hint = "--republish produces its copy again, which every group of the topic receives; " + skip
+	case !l.isCopy || !isOwnTopic:
+		return "it cannot be republished, which needs a complete copy and a topic of the queue"
 	case l.isFromClient:
-		hint = "a record that a client has written to the dead-letter topic is never republished; " + skip
-	default:
-		hint = "it cannot be republished, which needs a complete copy and a topic of the queue; " + skip
+		return "a record that a client has written to the dead-letter topic is never republished"
 	}
+	return ""
+}
+
+func (r *redrive) refusal(l deadLetter, obstacle string) error {
+	const republish = "--republish produces its copy again, which every group of the topic receives"
+	hint := cmp.Or(obstacle, republish) + "; --skip-gone leaves it in the dead-letter topic and continues"
 	return &Error{
 		Message: fmt.Sprintf("the dead letter at offset %d of %s-%d cannot be redriven: offset %d of %s-%d %s",
 			l.offset, r.queue.DeadLetterTopic, l.partition, l.sourceOffset, l.sourceTopic, l.sourcePartition, l.gone),
