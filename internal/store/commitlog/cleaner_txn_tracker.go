@@ -81,20 +81,20 @@ func (t *txnTracker) onControlBatch(b record.Batch) (noDataLeft bool) {
 	if err != nil {
 		return false // keep control records that are not transaction markers
 	}
-	if m.Commit {
-		_, seen := t.committed[id]
-		delete(t.committed, id)
-		return !seen && !t.skippedBatches
-	}
+	// This also counts for an abort marker, because the transaction index may lack its entry.
+	_, hasUnabortedData := t.committed[id]
+	delete(t.committed, id)
+	mayHaveData := hasUnabortedData || t.skippedBatches
 	a := t.aborted[id]
-	// No index entry ends at this marker if the transaction wrote nothing to this log, or if an
+	// No index entry ends at an abort marker if the transaction wrote nothing to this log, or if an
 	// earlier pass has removed all of its data.
-	if a == nil || a.Last != b.LastOffset() {
-		return !t.skippedBatches
+	if m.Commit || a == nil || a.Last != b.LastOffset() {
+		return !mayHaveData
 	}
 	delete(t.aborted, id)
-	if a.seen || t.skippedBatches {
+	if a.seen || mayHaveData {
 		t.outputTxnIndex = append(t.outputTxnIndex, a.AbortedTxn)
+		return false
 	}
-	return !a.seen && !t.skippedBatches
+	return true
 }

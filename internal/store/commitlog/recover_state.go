@@ -170,6 +170,12 @@ func (r *recoverer) recoverOpenTxns(v *view) error {
 	if err := l.correctOpenTxns(&l.producers, v); err != nil {
 		return err
 	}
+	for _, txn := range l.producers.open {
+		if txn.first < l.FirstDirty() {
+			r.addNote("kept the transaction of producer %d open from offset %d, below first dirty offset %d",
+				txn.id, txn.first, l.FirstDirty())
+		}
+	}
 	l.publishFirstOpenTxn()
 	// The checkpoint may be older than a truncation that has removed the marker of a transaction.
 	l.firstDirty.Store(min(l.firstDirty.Load(), l.firstOpenTxn.Load()))
