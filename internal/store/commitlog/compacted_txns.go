@@ -58,6 +58,20 @@ func (l *Log) remainingTxnStart(v *view, p *producer, end moldau.Offset) (moldau
 	return p.txnStart, nil
 }
 
+// lowerFirstDirty lowers the first dirty offset to the log end offset or the start of an open
+// transaction.
+//
+// With compaction enabled it stops at the log start offset. Snapshots may still have ended
+// transactions open below that, and remainingTxnStart needs the first dirty offset to end them
+// again. An open one may then be ended too, but only after retention has deleted all its batches.
+// Any other log may be tiered, so that the batches still exist.
+func (l *Log) lowerFirstDirty(v *view, to moldau.Offset) {
+	if l.cfg.Load().CompactEnabled {
+		to = max(to, v.start)
+	}
+	l.firstDirty.Store(int64(min(l.FirstDirty(), to)))
+}
+
 // findTxnBatch returns the base offset of the producer's first transactional batch or marker between
 // the offsets from and end, or noOffset. It reads only batch headers.
 func (l *Log) findTxnBatch(v *view, id ident.ProducerID, from, end moldau.Offset) (moldau.Offset, error) {

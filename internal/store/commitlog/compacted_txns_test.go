@@ -71,3 +71,30 @@ func TestRecoveryNotesAnOpenTransactionInTheCompactedRange(t *testing.T) {
 	l = mustOpenLog(t, crashOptions(l, fsys, 1))
 	expectMentions(t, strings.Join(l.Recovery().Notes, "\n"), "producer 7", "first dirty offset 1")
 }
+
+// The transactions at offsets 0 and 1 have lost their markers to compaction and their batches to
+// retention. Producer 7 has begun another one, which takes over the old start.
+func TestTransactionBelowTheLogStartStaysEnded(t *testing.T) {
+	fsys := memfs.New()
+	l := openOneBatchPerSegment(t, fsys, "/log")
+	for _, id := range []ident.ProducerID{7, 8, ident.NoProducer, ident.NoProducer, 7, ident.NoProducer} {
+		appendKey(t, l, id)
+	}
+	reopen := func(firstDirty moldau.Offset, compact bool) *Log {
+		o := crashOptions(l, fsys, firstDirty)
+		o.LogStart = 2
+		o.Config.CompactEnabled = compact
+		return mustOpenLog(t, o)
+	}
+	recovered := reopen(4, true)
+	expectOpenTxns(t, recovered, txnStarts{7: 0})
+	expectOpenTxns(t, reopen(recovered.FirstDirty(), true), txnStarts{7: 0})
+	mustTruncate(t, recovered, 5)
+	expectOpenTxns(t, reopen(recovered.FirstDirty(), true), txnStarts{7: 0})
+
+	// The checkpoint may predate a truncation of the marker. Without compaction the batches may
+	// all move to the remote log, and the transaction must not count as ended then.
+	if dirty := reopen(4, false).FirstDirty(); dirty != 0 {
+		t.Errorf("the first dirty offset %d is above an open transaction of a log that may be tiered", dirty)
+	}
+}

@@ -125,7 +125,7 @@ func expectOpenTxns(t *testing.T, l *Log, want txnStarts) {
 	got := txnStarts{}
 	for _, txn := range l.OpenTransactions() {
 		got[txn.ID] = txn.TxnStart
-		if txn.TxnStart < l.FirstDirty() {
+		if max(txn.TxnStart, l.Start()) < l.FirstDirty() {
 			t.Errorf("the first dirty offset %d is above the open transaction at %d", l.FirstDirty(), txn.TxnStart)
 		}
 	}

@@ -178,7 +178,7 @@ func (r *recoverer) recoverOpenTxns(v *view) error {
 	}
 	l.publishFirstOpenTxn()
 	// The checkpoint may be older than a truncation that has removed the marker of a transaction.
-	l.firstDirty.Store(min(l.firstDirty.Load(), l.firstOpenTxn.Load()))
+	l.lowerFirstDirty(v, moldau.Offset(l.firstOpenTxn.Load()))
 	return nil
 }
 

@@ -187,7 +187,7 @@ func (l *Log) syncTruncation(end moldau.Offset) error {
 	if open := l.producers.open; len(open) > 0 {
 		dirty = min(dirty, open[0].first) // its marker may have been truncated
 	}
-	l.firstDirty.Store(min(l.firstDirty.Load(), int64(dirty)))
+	l.lowerFirstDirty(l.view.Load(), dirty)
 	l.publishFirstOpenTxn()
 	// Transactions that began below durableTxnEnd have durable markers.
 	l.durableTxnEnd.Store(min(l.durableTxnEnd.Load(), int64(dirty)))
