@@ -26,11 +26,13 @@ func (lm *Manager) runRetentionLoop(ctx context.Context, interval time.Duration)
 	}
 }
 
-// ApplyRetention deletes the segments that exceed retention.ms or retention.bytes.
+// ApplyRetention deletes the segments that exceed retention.ms or retention.bytes. It also reports
+// the corrupt data that the logs have come across since the last call.
 func (lm *Manager) ApplyRetention() {
 	now := lm.env.ClusterClock().Now() // the time on which the nodes agree
 	var errs []error
 	for _, p := range lm.partitions.All() {
+		reportCorruption(p)
 		r, err := p.ApplyRetention(now)
 		if commitlog.IsTransient(err) { // a lack of disk space or of file descriptors
 			errs = appendFailure(errs, p, err)
@@ -67,6 +69,17 @@ func (lm *Manager) ApplyRetention() {
 		}
 	}
 	lm.failures.set("retention", errs...) // for the health warnings
+}
+
+// reportCorruption reports corrupt data that p's log has come across without failing an operation.
+func reportCorruption(p *partition.Partition) {
+	log := p.Log()
+	if log == nil {
+		return
+	}
+	if err := log.TakeCorruption(); err != nil {
+		p.ReportCorruption(err)
+	}
 }
 
 // ExpireProducers removes the state of idempotent producers that have been idle for longer than

@@ -23,16 +23,30 @@ func (l *Log) correctOpenTxns(t *producerTable, v *view) error {
 	if !mayBeCompacted {
 		return nil
 	}
+	var corruption error
 	for _, txn := range slices.Clone(t.open) {
 		p := t.byID[txn.id]
 		start, err := l.remainingTxnStart(v, p, t.end)
-		if errors.Is(err, ErrCorrupt) {
-			continue // the corrupt batch may belong to the transaction, which therefore stays open
+		if errors.Is(err, ErrCorrupt) { // the corrupt batch may belong to the transaction
+			corruption = errors.Join(corruption, fmt.Errorf("kept the transaction of producer %d open: %w", p.id, err))
+			continue
 		}
 		if err != nil {
 			return fmt.Errorf("find the open transaction of producer %d: %w", p.id, err)
 		}
 		t.setTxnStart(p, start)
+	}
+	if corruption != nil {
+		l.unreportedCorruption.Store(&corruption)
+	}
+	return nil
+}
+
+// TakeCorruption returns, once, the corrupt data that Open, a truncation or an export has last come
+// across without failing, or nil. It may be called from any goroutine.
+func (l *Log) TakeCorruption() error {
+	if err := l.unreportedCorruption.Swap(nil); err != nil {
+		return *err
 	}
 	return nil
 }

@@ -1,8 +1,12 @@
 package commitlog
 
 import (
+	"errors"
+	"fmt"
+	"math"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
@@ -96,5 +100,83 @@ func TestTransactionBelowTheLogStartStaysEnded(t *testing.T) {
 	// all move to the remote log, and the transaction must not count as ended then.
 	if dirty := reopen(4, false).FirstDirty(); dirty != 0 {
 		t.Errorf("the first dirty offset %d is above an open transaction of a log that may be tiered", dirty)
+	}
+}
+
+// newLogWithIndexedTxn returns the options that open a cleanly closed, compacted log. Its sealed
+// segment has the offsets 0 to 5, all but the first in the index. Producer 7 has an open transaction
+// at offset 2. positions has the byte position of each batch, and the size of the segment.
+func newLogWithIndexedTxn(t *testing.T) (o Options, positions []int64) {
+	t.Helper()
+	o = Options{FS: memfs.New(), Now: time.Now, Dir: "/log", Config: DefaultConfig()}
+	o.Config.CompactEnabled = true
+	o.Config.IndexIntervalBytes = 1
+	o.Config.SegmentMs = math.MaxInt64
+	l := mustOpenLog(t, o)
+	positions = []int64{0}
+	for offset := range 6 {
+		id := ident.NoProducer
+		if offset == 2 {
+			id = 7
+		}
+		appendKey(t, l, id)
+		positions = append(positions, l.view.Load().tail.end().pos)
+	}
+	o.Config.SegmentBytes = 1
+	l.Reconfigure(o.Config)
+	appendKey(t, l, ident.NoProducer)
+	appendKey(t, l, ident.NoProducer)
+	if err := l.Close(); err != nil {
+		t.Fatal(err)
+	}
+	o.Clean = true
+	o.RecoveryPoint = 8
+	return o, positions
+}
+
+// overwriteFirstSegment writes b at byte pos of a file of the segment at offset 0.
+func overwriteFirstSegment(t *testing.T, o Options, ext string, pos int64, b []byte) {
+	t.Helper()
+	f, err := o.FS.Open(o.Dir + "/" + filePrefix(0) + ext)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	if _, err := f.WriteAt(b, pos); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestCorruptBatchOfAnOpenTransactionIsReported(t *testing.T) {
+	o, positions := newLogWithIndexedTxn(t)
+	overwriteFirstSegment(t, o, logExt, positions[2], make([]byte, record.HeaderLen))
+	l := mustOpenLog(t, o)
+	expectMentions(t, strings.Join(l.Recovery().Notes, "\n"), "producer 7", "segment 0")
+	expectMentions(t, fmt.Sprint(l.TakeCorruption()), "producer 7", "segment 0")
+	mustExport(t, l, 6)
+	expectMentions(t, fmt.Sprint(l.TakeCorruption()), "producer 7", "segment 0")
+	mustTruncate(t, l, 7)
+	expectMentions(t, fmt.Sprint(l.TakeCorruption()), "producer 7", "segment 0")
+	expectOpenTxns(t, l, txnStarts{7: 2})
+	if err := l.TakeCorruption(); err != nil {
+		t.Errorf("reported twice: %v", err)
+	}
+}
+
+func TestInvalidIndexEntryKeepsATransactionOpen(t *testing.T) {
+	_, positions := newLogWithIndexedTxn(t)
+	size := positions[6]
+	for _, pos := range []int64{-1, size - 5, positions[4]} {
+		t.Run(fmt.Sprint(pos), func(t *testing.T) {
+			o, _ := newLogWithIndexedTxn(t)
+			overwriteFirstSegment(t, o, indexExt, offsetEntryLen, offsetEntry{rel: 2, pos: int32(pos)}.append(nil))
+			l := mustOpenLog(t, o)
+			expectOpenTxns(t, l, txnStarts{7: 2})
+			if _, err := l.Read(2, 1<<20, 8, true); !errors.Is(err, ErrCorrupt) {
+				t.Errorf("the read returns %v, want ErrCorrupt", err)
+			}
+			mustTruncate(t, l, 7)
+			expectOpenTxns(t, l, txnStarts{7: 2})
+		})
 	}
 }

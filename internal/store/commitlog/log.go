@@ -62,6 +62,8 @@ type Log struct {
 	deletions   atomic.Pointer[deletionQueue] // nil until the first deletion
 	closed      atomic.Bool
 	needsCreate atomic.Bool // the log has no files yet
+	// unreportedCorruption is what TakeCorruption returns next, or nil.
+	unreportedCorruption atomic.Pointer[error]
 
 	// These fields say what is durable.
 	recoveryPoint atomic.Int64

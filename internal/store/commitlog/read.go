@@ -219,6 +219,9 @@ func (l *Log) locate(v *view, i int, at moldau.Offset, end boundary, buf *readBu
 	if err != nil {
 		return boundary{}, err
 	}
+	if e.pos < 0 {
+		return boundary{}, errIndexMismatch(s, e)
+	}
 	// The index entry says that the batch at byte e.pos ends at or below relative offset e.rel.
 	b := boundary{next: at, pos: int64(e.pos)}
 	indexMatches := true
@@ -312,7 +315,7 @@ func (r *readBuffer) walkHeaders(s *segment, pos int64, end boundary, fn func(po
 				return err
 			}
 			if len(b) < record.HeaderLen {
-				return fmt.Errorf("segment %d at byte %d: %w", s.base, pos, io.ErrUnexpectedEOF)
+				return fmt.Errorf("segment %d at byte %d: %w: %w", s.base, pos, io.ErrUnexpectedEOF, ErrCorrupt)
 			}
 			window, at = b, pos
 		}

@@ -170,6 +170,9 @@ func (r *recoverer) recoverOpenTxns(v *view) error {
 	if err := l.correctOpenTxns(&l.producers, v); err != nil {
 		return err
 	}
+	if err := l.unreportedCorruption.Load(); err != nil {
+		r.addNote("%v", *err)
+	}
 	for _, txn := range l.producers.open {
 		if txn.first < l.FirstDirty() {
 			r.addNote("kept the transaction of producer %d open from offset %d, below first dirty offset %d",

@@ -170,6 +170,7 @@ func (l *Log) resetTo(producers producerTable) error {
 	l.producers = producers
 	l.snapshotAt = at // recovery needs no replay here: there is a snapshot, or no producer
 	l.linked = nil    // no segment that CopyTail has hard-linked remains
+	l.unreportedCorruption.Store(nil)
 	l.epochs.Store(&noEpochs)
 	l.noteTruncation(noOffset) // tells a move to another log directory that the log was emptied
 	return l.syncTruncation(at)
