@@ -55,6 +55,9 @@ func (l *Log) TakeCorruption() error {
 // noOffset if compaction has left nothing of it.
 func (l *Log) remainingTxnStart(v *view, p *producer, end moldau.Offset) (moldau.Offset, error) {
 	if p.txnStart >= v.start {
+		if l.indexLeadsToFirstBatch(v, p) {
+			return p.txnStart, nil
+		}
 		if p.windowLen > 0 { // the producer has no data after its latest batch
 			end = min(end, p.window[p.windowLen-1].last+1)
 		}
@@ -86,22 +89,33 @@ func (l *Log) lowerFirstDirty(v *view, to moldau.Offset) {
 	l.firstDirty.Store(int64(min(l.FirstDirty(), to)))
 }
 
+// indexLeadsToFirstBatch reports whether the offset index leads to the first batch of the open
+// transaction of p, which is the usual case. An index has no checksum, so false proves nothing.
+func (l *Log) indexLeadsToFirstBatch(v *view, p *producer) bool {
+	found := false
+	err := l.walkHeadersFrom(v, v.find(p.txnStart), p.txnStart, func(_ int64, h record.Batch) bool {
+		found = h.BaseOffset() == p.txnStart && isTxnBatchOf(h, p.id)
+		return false
+	})
+	return found && err == nil
+}
+
 // findTxnBatch returns the base offset of the producer's first transactional batch or marker between
-// the offsets from and end, or noOffset. It reads only batch headers.
+// the offsets from and end, or noOffset. It reads only batch headers, and each segment from its
+// beginning, so that a damaged index cannot hide a batch.
 func (l *Log) findTxnBatch(v *view, id ident.ProducerID, from, end moldau.Offset) (moldau.Offset, error) {
 	found := noOffset
 	visit := func(_ int64, h record.Batch) (wantsMore bool) {
 		if h.BaseOffset() >= end {
 			return false
 		}
-		isRemovedMarker := h.IsControl() && h.Count() == 0
-		if h.ProducerID() == id && h.IsTransactional() && !isRemovedMarker {
+		if h.LastOffset() >= from && isTxnBatchOf(h, id) {
 			found = h.BaseOffset()
 		}
 		return found == noOffset
 	}
 	for i := v.find(from); i < len(v.segs) && v.segs[i].base < end; i++ {
-		err := l.walkHeadersFrom(v, i, from, visit)
+		err := l.walkHeadersFrom(v, i, v.segs[i].base, visit)
 		if err != nil || found != noOffset {
 			return found, err
 		}
@@ -109,8 +123,14 @@ func (l *Log) findTxnBatch(v *view, id ident.ProducerID, from, end moldau.Offset
 	return noOffset, nil
 }
 
+// isTxnBatchOf reports whether h is the header of a transactional batch or a marker of the producer.
+func isTxnBatchOf(h record.Batch, id ident.ProducerID) bool {
+	isRemovedMarker := h.IsControl() && h.Count() == 0
+	return h.ProducerID() == id && h.IsTransactional() && !isRemovedMarker
+}
+
 // walkHeadersFrom calls fn with each batch header of segment i from offset from on, until fn returns
-// false.
+// false. It uses the index only if from is above the base offset of the segment.
 func (l *Log) walkHeadersFrom(v *view, i int, from moldau.Offset, fn func(pos int64, h record.Batch) bool) error {
 	s := v.segs[i]
 	if err := s.acquire(); err != nil {

@@ -1,6 +1,7 @@
 package commitlog
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math"
@@ -166,7 +167,7 @@ func TestCorruptBatchOfAnOpenTransactionIsReported(t *testing.T) {
 func TestInvalidIndexEntryKeepsATransactionOpen(t *testing.T) {
 	_, positions := newLogWithIndexedTxn(t)
 	size := positions[6]
-	for _, pos := range []int64{-1, size - 5, positions[4]} {
+	for _, pos := range []int64{-1, size - 5, positions[4], size, size + 1} {
 		t.Run(fmt.Sprint(pos), func(t *testing.T) {
 			o, _ := newLogWithIndexedTxn(t)
 			overwriteFirstSegment(t, o, indexExt, offsetEntryLen, offsetEntry{rel: 2, pos: int32(pos)}.append(nil))
@@ -178,5 +179,32 @@ func TestInvalidIndexEntryKeepsATransactionOpen(t *testing.T) {
 			mustTruncate(t, l, 7)
 			expectOpenTxns(t, l, txnStarts{7: 2})
 		})
+	}
+}
+
+// The index entry points at bytes inside a batch that resemble the header of one that reaches the
+// end of the segment.
+func TestIndexCannotHideTheBatchOfATransaction(t *testing.T) {
+	o, positions := newLogWithIndexedTxn(t)
+	pos := positions[5] + 1
+	header := record.BuildMarker(1, 1000, 9, 0, record.Marker{})[:record.HeaderLen]
+	const lengthAt = 8
+	binary.BigEndian.PutUint32(header[lengthAt:], uint32(positions[6]-pos-record.Overhead))
+	l := mustOpenLog(t, o)
+	overwriteFirstSegment(t, o, logExt, pos, header)
+	overwriteFirstSegment(t, o, indexExt, offsetEntryLen, offsetEntry{rel: 2, pos: int32(pos)}.append(nil))
+	mustTruncate(t, l, 7)
+	expectOpenTxns(t, l, txnStarts{7: 2})
+}
+
+// A replay or a compaction pass that started at such a position would skip batches.
+func TestFloorPositionIgnoresAnInvalidIndexEntry(t *testing.T) {
+	o, positions := newLogWithIndexedTxn(t)
+	l := mustOpenLog(t, o)
+	for _, pos := range []int64{-1, positions[4], positions[6]} {
+		overwriteFirstSegment(t, o, indexExt, offsetEntryLen, offsetEntry{rel: 2, pos: int32(pos)}.append(nil))
+		if got, err := l.floorPosition(l.view.Load().segs[0], 2); got != 0 || err != nil {
+			t.Errorf("with an entry for byte %d, the position is %d, %v", pos, got, err)
+		}
 	}
 }

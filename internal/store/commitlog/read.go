@@ -219,7 +219,8 @@ func (l *Log) locate(v *view, i int, at moldau.Offset, end boundary, buf *readBu
 	if err != nil {
 		return boundary{}, err
 	}
-	if e.pos < 0 {
+	// The batch of the entry is below end.next, so it begins before end.pos.
+	if indexed && (e.pos < 0 || int64(e.pos) >= end.pos) {
 		return boundary{}, errIndexMismatch(s, e)
 	}
 	// The index entry says that the batch at byte e.pos ends at or below relative offset e.rel.

@@ -275,7 +275,7 @@ func (l *Log) rebuildSnapshot(base moldau.Offset) error {
 }
 
 // floorPosition uses the index to find a batch position in s at or before the batch that contains
-// offset at.
+// offset at. It returns 0 if the index entry does not match the segment.
 func (l *Log) floorPosition(s *segment, at moldau.Offset) (int64, error) {
 	if at <= s.base {
 		return 0, nil
@@ -287,7 +287,19 @@ func (l *Log) floorPosition(s *segment, at moldau.Offset) (int64, error) {
 	// of a recovery are near the end.
 	const guess = 1.0
 	e, _, err := s.offsets.search(s.fsys, buf.index[:], guess, func(e offsetEntry) bool { return e.rel <= rel })
-	return int64(e.pos), err
+	if err != nil || e.pos <= 0 {
+		return 0, err
+	}
+	header, err := readUpTo(s.file, buf.batch[:record.HeaderLen], int64(e.pos))
+	if err != nil || len(header) < record.HeaderLen {
+		return 0, err
+	}
+	h := record.Batch(header)
+	isBatch := h.Magic() == 2 && h.BaseOffset() >= s.base
+	if !isBatch || h.LastOffset() > s.base+moldau.Offset(e.rel) {
+		return 0, nil
+	}
+	return int64(e.pos), nil
 }
 
 // replaySegment applies the batches of s from offset begin onward to the producer state, and
