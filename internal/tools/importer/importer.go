@@ -247,15 +247,18 @@ func (r *importRun) reportProgress(n int64) {
 func (r *importRun) recoverPartition(tp moldau.TopicPartition, t Topic, part Partition) error {
 	// A log that is or was compacted may have offset gaps.
 	compacted := part.compacted || strings.Contains(t.Configs["cleanup.policy"], "compact")
+	cfg := commitlog.DefaultConfig()
+	cfg.CompactEnabled = compacted // recovery then ends the transactions whose markers were removed
 	log, err := commitlog.Open(commitlog.Options{
 		FS:              r.opt.Env.FS,
 		Now:             r.opt.Env.Clock.Now,
 		Dir:             r.dir.PartitionDir(tp),
 		Partition:       tp,
 		TopicID:         t.id,
-		Config:          commitlog.DefaultConfig(),
+		Config:          cfg,
 		Clean:           r.plan.Clean,
 		RecoveryPoint:   moldau.Offset(part.RecoveryPoint),
+		FirstDirty:      part.firstDirty,
 		RequireComplete: !compacted,
 		Compacted:       compacted,
 		LogStart:        moldau.Offset(part.LogStart),

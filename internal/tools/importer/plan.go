@@ -72,6 +72,7 @@ type Partition struct {
 	files          []string
 	linkable       map[string]bool // sealed segments, which may be hard-linked
 	compacted      bool            // was ever compacted, regardless of the current cleanup.policy
+	firstDirty     moldau.Offset   // from the cleaner's checkpoint, or 0
 }
 
 // Resource holds the configs of a non-topic resource.
@@ -418,7 +419,7 @@ func (s sourceLogs) planPartition(fsys env.FS, tp moldau.TopicPartition, clean b
 		LogStart:      int64(s.checkpoints[logdir.LogStarts][tp]),
 	}
 	// The cleaner's checkpoint has an entry for each log that it has compacted.
-	_, p.compacted = s.checkpoints[logdir.FirstDirty][tp]
+	p.firstDirty, p.compacted = s.checkpoints[logdir.FirstDirty][tp]
 	files, err := commitlog.LogFiles(fsys, dir)
 	if err != nil {
 		return p, err
