@@ -113,8 +113,9 @@ type Compaction struct {
 	lastBatches map[ident.ProducerID]lastBatch // of the live producers
 	// prevFirstDirty is the first dirty offset when the pass began. Only markers below it may be
 	// dropped. Recovery may load a producer snapshot in which a transaction is open, and then not
-	// find its marker. It ends such a transaction only if that began below the first dirty offset,
-	// which this pass advances only at its end.
+	// find its marker. It ends such a transaction if none of its batches remain. One that began
+	// below the log start offset must also have begun below the first dirty offset, which this pass
+	// advances only at its end.
 	prevFirstDirty moldau.Offset
 
 	// Both phases use these fields.

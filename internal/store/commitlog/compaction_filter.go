@@ -87,8 +87,8 @@ func (c *Compaction) classifyBatch(b record.Batch) (discard, emptyTxnMarker bool
 		return false, false
 	}
 	// An expired marker is dropped only from the part that was clean when the pass began, because
-	// recovery assumes that the transactions in that part have ended. A leader sets keepMarkers
-	// while one of its followers has yet to fetch the compacted offsets.
+	// recovery ends a transaction below the log start offset only if it began in that part. A leader
+	// sets keepMarkers while one of its followers has yet to fetch the compacted offsets.
 	isExpired := b.HasDeleteHorizon() && c.horizonPassed(b)
 	discard = isExpired && b.LastOffset() < c.prevFirstDirty && !c.keepMarkers
 	if discard {
