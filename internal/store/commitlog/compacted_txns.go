@@ -55,8 +55,9 @@ func (l *Log) TakeCorruption() error {
 // noOffset if compaction has left nothing of it.
 func (l *Log) remainingTxnStart(v *view, p *producer, end moldau.Offset) (moldau.Offset, error) {
 	if p.txnStart >= v.start {
-		if l.indexLeadsToFirstBatch(v, p) {
-			return p.txnStart, nil
+		isConfirmed, err := l.indexLeadsToFirstBatch(v, p)
+		if err != nil || isConfirmed {
+			return p.txnStart, err
 		}
 		if p.windowLen > 0 { // the producer has no data after its latest batch
 			end = min(end, p.window[p.windowLen-1].last+1)
@@ -68,7 +69,10 @@ func (l *Log) remainingTxnStart(v *view, p *producer, end moldau.Offset) (moldau
 	if p.txnStart >= l.FirstDirty() {
 		return p.txnStart, nil
 	}
-	found, err := l.findTxnBatch(v, p.id, v.start, v.tail.end().next)
+	// In the segment that contains the log start offset, the batches below that offset keep their
+	// marker too. An earlier segment may have been deleted, and brought back by a crash.
+	from := max(p.txnStart, v.segs[v.find(v.start)].base)
+	found, err := l.findTxnBatch(v, p.id, from, v.tail.end().next)
 	if err != nil || found == noOffset {
 		return noOffset, err
 	}
@@ -77,27 +81,33 @@ func (l *Log) remainingTxnStart(v *view, p *producer, end moldau.Offset) (moldau
 
 // lowerFirstDirty lowers the first dirty offset to the log end offset or the start of an open
 // transaction.
-//
-// With compaction enabled it stops at the log start offset. Snapshots may still have ended
-// transactions open below that, and remainingTxnStart needs the first dirty offset to end them
-// again. An open one may then be ended too, but only after retention has deleted all its batches.
-// Any other log may be tiered, so that the batches still exist.
-func (l *Log) lowerFirstDirty(v *view, to moldau.Offset) {
-	if l.cfg.Load().CompactEnabled {
-		to = max(to, v.start)
-	}
+func (l *Log) lowerFirstDirty(to moldau.Offset) {
 	l.firstDirty.Store(int64(min(l.FirstDirty(), to)))
+}
+
+// correctReopenedTxns is correctOpenTxns for a truncation. That may have removed the marker of a
+// transaction that began below the log start offset, and nothing tells such a transaction from an
+// ended one. The first dirty offset is therefore lowered first, which keeps both kinds open.
+func (l *Log) correctReopenedTxns(v *view) error {
+	open := l.producers.open
+	if len(open) > 0 && open[0].first < v.start {
+		l.lowerFirstDirty(open[0].first)
+	}
+	return l.correctOpenTxns(&l.producers, v)
 }
 
 // indexLeadsToFirstBatch reports whether the offset index leads to the first batch of the open
 // transaction of p, which is the usual case. An index has no checksum, so false proves nothing.
-func (l *Log) indexLeadsToFirstBatch(v *view, p *producer) bool {
+func (l *Log) indexLeadsToFirstBatch(v *view, p *producer) (bool, error) {
 	found := false
 	err := l.walkHeadersFrom(v, v.find(p.txnStart), p.txnStart, func(_ int64, h record.Batch) bool {
 		found = h.BaseOffset() == p.txnStart && isTxnBatchOf(h, p.id)
 		return false
 	})
-	return found && err == nil
+	if errors.Is(err, ErrCorrupt) { // only the index may be damaged
+		return false, nil
+	}
+	return found, err
 }
 
 // findTxnBatch returns the base offset of the producer's first transactional batch or marker between

@@ -79,28 +79,31 @@ func TestRecoveryNotesAnOpenTransactionInTheCompactedRange(t *testing.T) {
 
 // The transactions at offsets 0 and 1 have lost their markers to compaction and their batches to
 // retention. Producer 7 has begun another one, which takes over the old start.
-func TestTransactionBelowTheLogStartStaysEnded(t *testing.T) {
+func TestRecoveryEndsATransactionBelowTheLogStart(t *testing.T) {
 	fsys := memfs.New()
 	l := openOneBatchPerSegment(t, fsys, "/log")
 	for _, id := range []ident.ProducerID{7, 8, ident.NoProducer, ident.NoProducer, 7, ident.NoProducer} {
 		appendKey(t, l, id)
 	}
-	reopen := func(firstDirty moldau.Offset, compact bool) *Log {
-		o := crashOptions(l, fsys, firstDirty)
-		o.LogStart = 2
-		o.Config.CompactEnabled = compact
-		return mustOpenLog(t, o)
-	}
-	recovered := reopen(4, true)
-	expectOpenTxns(t, recovered, txnStarts{7: 0})
-	expectOpenTxns(t, reopen(recovered.FirstDirty(), true), txnStarts{7: 0})
-	mustTruncate(t, recovered, 5)
-	expectOpenTxns(t, reopen(recovered.FirstDirty(), true), txnStarts{7: 0})
+	o := crashOptions(l, fsys, 4)
+	o.LogStart = 2
+	expectOpenTxns(t, mustOpenLog(t, o), txnStarts{7: 0})
+}
 
-	// The checkpoint may predate a truncation of the marker. Without compaction the batches may
-	// all move to the remote log, and the transaction must not count as ended then.
-	if dirty := reopen(4, false).FirstDirty(); dirty != 0 {
-		t.Errorf("the first dirty offset %d is above an open transaction of a log that may be tiered", dirty)
+// The truncation may have removed the marker, and the batches may be in the remote log.
+func TestTruncationKeepsATransactionBelowTheLogStartOpen(t *testing.T) {
+	fsys := memfs.New()
+	l := openOneBatchPerSegment(t, fsys, "/log")
+	for _, id := range []ident.ProducerID{7, ident.NoProducer, ident.NoProducer, ident.NoProducer, ident.NoProducer} {
+		appendKey(t, l, id)
+	}
+	o := crashOptions(l, fsys, 4)
+	o.LogStart = 2
+	l = mustOpenLog(t, o)
+	mustTruncate(t, l, 3)
+	expectOpenTxns(t, l, txnStarts{7: 0})
+	if dirty := l.FirstDirty(); dirty != 0 {
+		t.Errorf("the first dirty offset %d is above the open transaction", dirty)
 	}
 }
 
@@ -207,4 +210,13 @@ func TestFloorPositionIgnoresAnInvalidIndexEntry(t *testing.T) {
 			t.Errorf("with an entry for byte %d, the position is %d, %v", pos, got, err)
 		}
 	}
+}
+
+// The log start offset lies within the first segment, behind the only batch of a transaction. The
+// first dirty offset is from before a truncation that has removed the marker.
+func TestBatchBelowTheLogStartKeepsItsTransactionOpen(t *testing.T) {
+	o, _ := newLogWithIndexedTxn(t)
+	o.LogStart = 4
+	o.FirstDirty = 6
+	expectOpenTxns(t, mustOpenLog(t, o), txnStarts{7: 2})
 }

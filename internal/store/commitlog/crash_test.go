@@ -164,10 +164,17 @@ func (c *doubleCrash) crash(w *harness, s crashOutcome, then func(*harness, cras
 func crashInRecovery(w *harness, first crashOutcome, m int, second crashOutcome, want string) error {
 	losePowerAfter(w.fs, m)
 	killed := first.keep == memfs.All
-	if err := w.recover(killed); !errors.Is(err, errPowerLoss) {
-		return fmt.Errorf("no crash: %w", err)
+	err := w.recover(killed)
+	crashed := w.crashedCopy(second)
+	if err == nil {
+		// If the file cache fails to sync a file that it evicts, the next sync of that file fails.
+		w.fs.SetHook(nil)
+		err = w.log.Close()
 	}
-	w = w.crashedCopy(second)
+	if !errors.Is(err, errPowerLoss) {
+		return fmt.Errorf("the failed write was not reported: %w", err)
+	}
+	w = crashed
 	if err := w.recover(killed && second.keep == memfs.All); err != nil {
 		return err
 	}

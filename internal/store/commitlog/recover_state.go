@@ -181,7 +181,7 @@ func (r *recoverer) recoverOpenTxns(v *view) error {
 	}
 	l.publishFirstOpenTxn()
 	// The checkpoint may be older than a truncation that has removed the marker of a transaction.
-	l.lowerFirstDirty(v, moldau.Offset(l.firstOpenTxn.Load()))
+	l.lowerFirstDirty(moldau.Offset(l.firstOpenTxn.Load()))
 	return nil
 }
 

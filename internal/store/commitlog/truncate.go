@@ -188,7 +188,7 @@ func (l *Log) syncTruncation(end moldau.Offset) error {
 	if open := l.producers.open; len(open) > 0 {
 		dirty = min(dirty, open[0].first) // its marker may have been truncated
 	}
-	l.lowerFirstDirty(l.view.Load(), dirty)
+	l.lowerFirstDirty(dirty)
 	l.publishFirstOpenTxn()
 	// Transactions that began below durableTxnEnd have durable markers.
 	l.durableTxnEnd.Store(min(l.durableTxnEnd.Load(), int64(dirty)))
@@ -270,7 +270,7 @@ func (l *Log) truncateDerivedState(s *segment) error {
 	if err := l.loadProducers(new(scanner), segs, s.base, s.next, nil /* resume */, ignoreNote); err != nil {
 		return err
 	}
-	if err := l.correctOpenTxns(&l.producers, l.view.Load()); err != nil {
+	if err := l.correctReopenedTxns(l.view.Load()); err != nil {
 		return err
 	}
 	return l.syncTruncation(s.next)
