@@ -156,7 +156,7 @@ func (p *pipeline) faults() []func() {
 // freezeSource lets a standby take over from a frozen source, which then resumes.
 func (p *pipeline) freezeSource() {
 	frozen := p.source
-	frozen.Signal(syscall.SIGSTOP)
+	frozen.freeze()
 	p.startSource()
 	p.source.awaitOutput("this copy is active")
 	p.awaitProgress()

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -232,6 +233,20 @@ func (c *connector) awaitOutput(text string) {
 		}
 		return isPrinted
 	})
+}
+
+// freeze suspends the process, and returns once all its threads have stopped. They can run on for a
+// moment after SIGSTOP was sent.
+func (c *connector) freeze() {
+	c.t.Helper()
+	if err := c.Signal(syscall.SIGSTOP); err != nil {
+		c.t.Fatal(err)
+	}
+	var status syscall.WaitStatus
+	_, err := syscall.Wait4(c.PID(), &status, syscall.WUNTRACED, nil /* rusage */)
+	if err != nil || !status.Stopped() {
+		c.t.Fatalf("the process has not stopped: status %#x, error %v", status, err)
+	}
 }
 
 // remedy returns the SQL that the connector has printed after a condition, up to the next sentence.

@@ -680,7 +680,7 @@ func testFrozenSink(base *rig) {
 	first := r.startSink()
 	r.produce(`{"id":1}`)
 	r.await("SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep'", "1")
-	r.noError(first.Signal(syscall.SIGSTOP))
+	first.freeze()
 	r.exec("INSERT INTO gate DEFAULT VALUES")
 	second := r.startSink()
 	r.produce(`{"id":2}`)

@@ -172,7 +172,7 @@ func testFrozenCopy(base *rig) {
 	frozen := r.stream("a")
 	successor := r.launch("a")
 	successor.awaitOutput("standing by")
-	frozen.Signal(syscall.SIGSTOP)
+	frozen.freeze()
 	r.exec("UPDATE a SET n = 2") // it waits in the frozen copy's socket
 	successor.awaitOutput("streaming changes")
 	r.exec("UPDATE a SET n = 3")
@@ -193,7 +193,7 @@ func TestSourceFrozenCopyLeavesTheSlotAlone(t *testing.T) {
 	frozen := r.launch("a")
 	const waiting = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'relation'"
 	r.await(waiting, "1")
-	frozen.Signal(syscall.SIGSTOP)
+	frozen.freeze()
 	blocker("COMMIT")
 	r.stream("a")
 	frozen.Signal(syscall.SIGCONT)
