@@ -3,7 +3,7 @@ package lint
 import (
 	"bytes"
 	"encoding/json"
-	"os"
+	"io/fs"
 	"path"
 	"regexp"
 	"strings"
@@ -36,7 +36,7 @@ func TestForbiddenText(t *testing.T) {
 }
 
 func exists(name string) bool {
-	_, err := os.Stat(name)
+	_, err := fs.Stat(repository, name)
 	return err == nil
 }
 

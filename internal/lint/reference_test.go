@@ -5,8 +5,10 @@ import (
 	"cmp"
 	"flag"
 	"fmt"
+	"io/fs"
 	"maps"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
@@ -37,11 +39,11 @@ func TestConfigReference(t *testing.T) {
 func checkReference(t *testing.T, name string, want []byte) {
 	t.Helper()
 	if *rewrite {
-		if err := os.WriteFile(name, want, 0o644); err != nil {
+		if err := os.WriteFile(filepath.Join(repositoryDir, name), want, 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
-	have, err := os.ReadFile(name)
+	have, err := fs.ReadFile(repository, name)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"go/ast"
 	"go/parser"
 	"go/token"
@@ -13,7 +12,6 @@ import (
 	"os"
 	"os/exec"
 	"path"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -23,14 +21,13 @@ import (
 
 const module = "github.com/moldau/moldau"
 
-// TestMain changes to the repository root. All paths in this package are relative to it.
-func TestMain(m *testing.M) {
-	if err := os.Chdir("../.."); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
-	}
-	m.Run()
-}
+// repositoryDir is the root of the repository. All other paths in this package are relative to it.
+//
+// The tests must not change to it in TestMain. `go test` would not notice that, would watch the wrong
+// files for changes, and would report a cached success for a repository that breaks the rules.
+const repositoryDir = "../.."
+
+var repository = os.DirFS(repositoryDir)
 
 // source is a parsed Go file.
 type source struct {
@@ -145,7 +142,7 @@ func (s *source) uses(pkg string, fn func(at token.Pos, name string)) {
 // walk calls fn for every source file and document in the repository. It skips test data and build
 // output.
 func walk(fn func(name string, text []byte) error) error {
-	return filepath.WalkDir(".", func(name string, d fs.DirEntry, err error) error {
+	return fs.WalkDir(repository, ".", func(name string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
@@ -154,19 +151,19 @@ func walk(fn func(name string, text []byte) error) error {
 			if name != "." &&
 				((base[0] == '.' && base != ".ci") ||
 					slices.Contains([]string{"testdata", "bin", "moldau-data", "node_modules"}, base)) {
-				return filepath.SkipDir
+				return fs.SkipDir
 			}
 			return nil
 		}
 		if !slices.Contains([]string{".go", ".md", ".sh", ".java", ".py", ".js", ".xml", ".yml", ""},
-			filepath.Ext(base)) {
+			path.Ext(base)) {
 			return nil
 		}
-		text, err := os.ReadFile(name)
+		text, err := fs.ReadFile(repository, name)
 		if err != nil {
 			return err
 		}
-		return fn(filepath.ToSlash(name), text)
+		return fn(name, text)
 	})
 }
 
@@ -177,11 +174,12 @@ func within(dir string, names []string) bool {
 	})
 }
 
-// run runs a command and returns its standard output.
+// run runs a command in the root of the repository and returns its standard output.
 func run(t *testing.T, name string, args ...string) []byte {
 	t.Helper()
 	var stderr bytes.Buffer
 	cmd := exec.CommandContext(t.Context(), name, args...)
+	cmd.Dir = repositoryDir
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {

@@ -2,7 +2,7 @@ package lint
 
 import (
 	"go/ast"
-	"os"
+	"io/fs"
 	"regexp"
 	"strings"
 	"testing"
@@ -13,7 +13,7 @@ import (
 func TestVerification(t *testing.T) {
 	t.Parallel()
 	const page = "docs/internals/verification.md"
-	text, err := os.ReadFile(page)
+	text, err := fs.ReadFile(repository, page)
 	if err != nil {
 		t.Fatal(err)
 	}
