@@ -172,7 +172,7 @@ func TestTakeoverFromASuspendedCluster(t *testing.T) {
 	earlier := manifests[len(manifests)-1].Key
 	b.copy(earlier, "kept")
 	owner.archive("c")
-	b.check(owner.node(1).Signal(syscall.SIGSTOP))
+	b.check(owner.node(1).Freeze())
 	for _, o := range b.list("/manifests/", false) {
 		b.remove(o)
 	}

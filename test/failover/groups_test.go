@@ -2,7 +2,6 @@ package failover
 
 import (
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -82,7 +81,7 @@ func TestGroupsSkipNothing(t *testing.T) {
 	source.commit(t, "newer", "orders", 12)
 	standby.awaitOffset(t, "newer", "orders", 12)
 	standby.commit(t, "local", "orders", 18)
-	check(t, source[0].Signal(syscall.SIGSTOP)) // it accepts connections, and never responds
+	check(t, source[0].Freeze()) // it accepts connections, and never responds
 	if preview, _ := standby.try(t, "mirror", "failover", "prod"); !strings.Contains(preview, "to the snapshot of 20") {
 		t.Errorf("the confirmation does not name the snapshot: %s", preview)
 	}

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -235,17 +234,11 @@ func (c *connector) awaitOutput(text string) {
 	})
 }
 
-// freeze suspends the process, and returns once all its threads have stopped. They can run on for a
-// moment after SIGSTOP was sent.
+// freeze suspends the process until SIGCONT.
 func (c *connector) freeze() {
 	c.t.Helper()
-	if err := c.Signal(syscall.SIGSTOP); err != nil {
+	if err := c.Freeze(); err != nil {
 		c.t.Fatal(err)
-	}
-	var status syscall.WaitStatus
-	_, err := syscall.Wait4(c.PID(), &status, syscall.WUNTRACED, nil /* rusage */)
-	if err != nil || !status.Stopped() {
-		c.t.Fatalf("the process has not stopped: status %#x, error %v", status, err)
 	}
 }
 

@@ -29,7 +29,7 @@ func TestBrokerFailover(t *testing.T) {
 			return func() { nodes[1].Restart(t); nodes[1].AwaitReady(t) }
 		},
 		func() (heal func()) {
-			if err := nodes[2].Signal(syscall.SIGSTOP); err != nil {
+			if err := nodes[2].Freeze(); err != nil {
 				t.Fatal(err)
 			}
 			return func() { _ = nodes[2].Signal(syscall.SIGCONT) } // the process is killed at the end anyway

@@ -113,6 +113,9 @@ func startNode(t testing.TB, binary, address, pages string, configs []string) *N
 // Signal sends a signal to the process.
 func (n *Node) Signal(sig os.Signal) error { return n.process.Signal(sig) }
 
+// Freeze suspends the process until SIGCONT, and returns once it has stopped.
+func (n *Node) Freeze() error { return n.process.Freeze() }
+
 // Page returns the status code and body of a status page such as "/metrics". If there is no
 // response, it returns 0 and the error text.
 func (n *Node) Page(path string) (code int, body string) {

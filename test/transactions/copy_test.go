@@ -76,6 +76,14 @@ func (c *copier) signal(s os.Signal) {
 	}
 }
 
+// freeze suspends the copier until SIGCONT.
+func (c *copier) freeze() {
+	c.t.Helper()
+	if err := c.process.Freeze(); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
 // restartIfExited restarts a copier that gave up, as an operator would.
 func (c *copier) restartIfExited() {
 	if c.process.HasExited() {

@@ -118,7 +118,7 @@ func (w *wordCounts) stopInTransaction(c *copier) {
 	tick := time.Tick(20 * time.Millisecond)
 	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); <-tick {
 		w.write("word")
-		c.signal(syscall.SIGSTOP)
+		c.freeze()
 		all, err := kadm.NewClient(w.writer).DescribeTransactions(w.t.Context())
 		if err != nil {
 			w.t.Fatal(err)

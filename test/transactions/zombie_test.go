@@ -93,7 +93,7 @@ func (n pauseNotifier) suspendWhenPaused(c *copier) {
 	c.t.Helper()
 	select {
 	case <-n:
-		c.signal(syscall.SIGSTOP)
+		c.freeze()
 	case <-c.process.Exited():
 		c.t.Fatal("a copier exited without having been fenced")
 	case <-time.After(time.Minute):

@@ -1,11 +1,13 @@
 package process
 
 import (
+	"fmt"
 	"net"
 	"os"
 	"os/exec"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -38,6 +40,26 @@ func TestTerminate(t *testing.T) {
 	poll.Until(t, "the process ignores SIGTERM", func() bool { return output.Tail() == "ready\n" })
 	if p.Terminate(time.Millisecond) || p.HasExited() {
 		t.Error("a process that ignores SIGTERM has ended")
+	}
+}
+
+func TestFreeze(t *testing.T) {
+	p, _ := startScript(t, "while :; do :; done")
+	for range 20 {
+		if err := p.Freeze(); err != nil {
+			t.Fatal(err)
+		}
+		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.PID()))
+		if !strings.Contains(string(status), "T (stopped)") {
+			t.Fatalf("the process has not stopped: %v\n%s", err, status)
+		}
+		if err := p.Signal(syscall.SIGCONT); err != nil {
+			t.Fatal(err)
+		}
+	}
+	p.Kill()
+	if p.Freeze() == nil {
+		t.Error("a process that has exited was frozen")
 	}
 }
 
