@@ -129,7 +129,7 @@ func TestSetAsideDeletionReportsBrokersThatDoNotRespond(t *testing.T) {
 	bootstrap := cluster.StartBroker(t, cluster.BrokerOptions(t, dir)).Info().Bootstrap
 	second := cluster.StartBroker(t, cluster.BrokerOptions(t, t.TempDir(), "node.id=2", "process.roles=broker",
 		"controller.quorum.bootstrap.servers="+bootstrap))
-	awaitBrokers(t, bootstrap, 2)
+	cluster.AwaitBrokers(t, bootstrap, 2)
 	cluster.StopBroker(t, second)
 	s := newShell(t, "MOLDAU_BOOTSTRAP="+bootstrap)
 	var list admin.SetAsideList

@@ -8,9 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
-
 	"github.com/moldau/moldau/internal/testkit/cluster"
 	"github.com/moldau/moldau/internal/testkit/poll"
 )
@@ -53,27 +50,13 @@ func TestDecommissionReplacesAVoterOnlyWithAController(t *testing.T) {
 		first := startTestBroker(t)
 		second := cluster.StartBroker(t, cluster.BrokerOptions(t, t.TempDir(),
 			"node.id=2", "process.roles="+roles, "moldau.join="+first))
-		awaitBrokers(t, first, 2)
+		cluster.AwaitBrokers(t, first, 2)
 		r := newShell(t).run("", "cluster", "decommission", "1", "--dry-run", "-b", second.Info().Bootstrap)
 		if !strings.Contains(r.stdout+r.stderr, want) {
 			t.Errorf("with process.roles=%s, want %q in\n%s%s", roles, want, r.stdout, r.stderr)
 		}
 		cluster.StopBroker(t, second)
 	}
-}
-
-// awaitBrokers waits until the metadata of the broker at address lists n brokers.
-func awaitBrokers(t *testing.T, address string, n int) {
-	t.Helper()
-	cl, err := kgo.NewClient(kgo.SeedBrokers(address))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer cl.Close()
-	poll.Every(10*time.Millisecond).Until(t, "the broker knows the other brokers", func() bool {
-		m, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), cl.SeedBrokers()[0])
-		return err == nil && len(m.Brokers) == n
-	})
 }
 
 // The metadata does not show the fault of a partition's only replica.

@@ -102,12 +102,7 @@ func startTwoBrokers(t *testing.T, isFirstFrozen *atomic.Bool) (s shell, stopFir
 	options := cluster.BrokerOptions(t, t.TempDir(), "broker.session.timeout.ms=60000")
 	options.Env.Net = freezingNet{options.Env.Net, isFirstFrozen}
 	first := cluster.StartBroker(t, options)
-	second, err := cluster.TryStartBroker(t, cluster.BrokerOptions(t, t.TempDir(), "node.id=2", "process.roles=broker",
-		"controller.quorum.bootstrap.servers="+first.Info().Bootstrap, "controlled.shutdown.enable=false"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	awaitBrokers(t, first.Info().Bootstrap, 2)
+	second := cluster.JoinBroker(t, first.Info().Bootstrap, "controlled.shutdown.enable=false")
 	s = newShell(t, "MOLDAU_BOOTSTRAP="+first.Info().Bootstrap+","+second.Info().Bootstrap)
 	s.mustRun("", "topic", "create", "t", "-p", "2", "-r", "1")
 	return s, func() { cluster.StopBroker(t, first) }

@@ -26,12 +26,7 @@ func TestListsWithoutACoordinator(t *testing.T) {
 	address := cluster.StartBroker(t, cluster.BrokerOptions(t, t.TempDir(), settings...)).Info().Bootstrap
 	s := newShell(t, "MOLDAU_BOOTSTRAP="+address)
 	s.mustRun("", "topic", "create", "t", "-p", "1") // on the first broker
-	second, err := cluster.TryStartBroker(t, cluster.BrokerOptions(t, t.TempDir(),
-		append(settings, "node.id=2", "process.roles=broker", "controller.quorum.bootstrap.servers="+address)...))
-	if err != nil {
-		t.Fatal(err)
-	}
-	awaitBrokers(t, address, 2)
+	second := cluster.JoinBroker(t, address, settings...)
 	var producers []int64
 	for _, name := range []string{"a", "b"} { // one in each partition
 		s.mustRun("", "group", "seek", name, "--to", "start", "--topic", "t")

@@ -21,7 +21,7 @@ func TestTopicMove(t *testing.T) {
 		cluster.StartBroker(t, cluster.BrokerOptions(t, t.TempDir(),
 			fmt.Sprint("node.id=", id), "process.roles=broker", "broker.rack="+rack, "moldau.join="+first))
 	}
-	awaitBrokers(t, first, 3)
+	cluster.AwaitBrokers(t, first, 3)
 	s.matchSteps([]step{
 		{"topic move t -p 0 --broker 1 --log-dir " + disk1, exitOK, `moved 1 replica`},
 		{"topic move t -p 0 --broker 1 --log-dir " + disk2, exitOK, `moved 1 replica`},

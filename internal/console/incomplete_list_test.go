@@ -8,7 +8,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/testkit/cluster"
 	"github.com/moldau/moldau/internal/testkit/poll"
@@ -25,26 +24,17 @@ func TestListsWithoutACoordinatorHaveAWarning(t *testing.T) {
 	}
 	b := startBroker(t, settings...)
 	address := b.info.Bootstrap
-	settings = append(settings, "node.id=2", "process.roles=broker", "controller.quorum.bootstrap.servers="+address)
-	second, err := cluster.TryStartBroker(t, cluster.BrokerOptions(t, t.TempDir(), settings...))
-	must(t, err)
+	second := cluster.JoinBroker(t, address, settings...)
 	client, err := kgo.NewClient(kgo.SeedBrokers(address))
 	must(t, err)
 	defer client.Close()
-	hasBrokers := func(n int) func() bool {
-		return func() bool {
-			resp, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), client.SeedBrokers()[0])
-			return err == nil && len(resp.Brokers) == n
-		}
-	}
 	often := poll.Every(10 * time.Millisecond)
-	often.Until(t, "both brokers are known", hasBrokers(2))
 	often.Until(t, "the internal topics exist", func() bool {
 		cl := kadm.NewClient(client)
 		return cl.FindGroupCoordinators(t.Context(), "g").Ok() && cl.FindTxnCoordinators(t.Context(), "t").Ok()
 	})
 	cluster.StopBroker(t, second)
-	often.Until(t, "one broker is left", hasBrokers(1))
+	cluster.AwaitBrokers(t, address, 1)
 
 	for _, path := range []string{"groups", "topic/groups?name=t", "applications", "queues", "transactions"} {
 		rows, header := b.expect(200, "GET /api/"+path, "")

@@ -6,7 +6,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/node/mirror"
 	"github.com/moldau/moldau/internal/testkit/cluster"
@@ -19,19 +18,10 @@ func TestLeaderlessCoordinatorIsReported(t *testing.T) {
 	}
 	settings := []string{"offsets.topic.replication.factor=1", "broker.session.timeout.ms=60000"}
 	address := cluster.StartBroker(t, cluster.BrokerOptions(t, t.TempDir(), settings...)).Info().Bootstrap
-	settings = append(settings, "node.id=2", "process.roles=broker", "controller.quorum.bootstrap.servers="+address)
-	second, err := cluster.TryStartBroker(t, cluster.BrokerOptions(t, t.TempDir(), settings...))
-	must(t, err)
+	second := cluster.JoinBroker(t, address, settings...)
 	client, err := kgo.NewClient(kgo.SeedBrokers(address))
 	must(t, err)
 	defer client.Close()
-	hasBrokers := func(n int) func() bool {
-		return func() bool {
-			resp, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), client.SeedBrokers()[0])
-			return err == nil && len(resp.Brokers) == n
-		}
-	}
-	patiently.Until(t, "both brokers are known", hasBrokers(2))
 	patiently.Until(t, "the offsets topic exists", func() bool {
 		return kadm.NewClient(client).FindGroupCoordinators(t.Context(), "g").Ok()
 	})
@@ -40,7 +30,7 @@ func TestLeaderlessCoordinatorIsReported(t *testing.T) {
 		return err == nil && found == 1
 	})
 	cluster.StopBroker(t, second)
-	patiently.Until(t, "one broker is left", hasBrokers(1))
+	cluster.AwaitBrokers(t, address, 1)
 	fresh, err := kgo.NewClient(kgo.SeedBrokers(address)) // it does not try the stopped broker
 	must(t, err)
 	defer fresh.Close()

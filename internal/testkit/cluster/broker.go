@@ -1,12 +1,18 @@
 package cluster
 
 import (
+	"fmt"
 	"log/slog"
 	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/broker"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
 // BrokerOptions returns the options of a broker that keeps its data in dir, listens on a free
@@ -43,6 +49,33 @@ func TryStartBroker(t testing.TB, options broker.Options) (*broker.Broker, error
 	}
 	t.Cleanup(func() { _ = b.Stop() }) // the test may have broken its disk or its quorum
 	return b, nil
+}
+
+// JoinBroker starts broker 2 in the cluster of the single node at address, and waits until that node
+// lists both. It ignores the error of the shutdown at the end, because the test may stop the other node.
+func JoinBroker(t testing.TB, address string, configs ...string) *broker.Broker {
+	t.Helper()
+	joining := []string{"node.id=2", "process.roles=broker", "controller.quorum.bootstrap.servers=" + address}
+	b, err := TryStartBroker(t, BrokerOptions(t, t.TempDir(), append(joining, configs...)...))
+	if err != nil {
+		t.Fatal(err)
+	}
+	AwaitBrokers(t, address, 2)
+	return b
+}
+
+// AwaitBrokers waits until the broker at address lists n brokers in its metadata.
+func AwaitBrokers(t testing.TB, address string, n int) {
+	t.Helper()
+	client, err := kgo.NewClient(kgo.SeedBrokers(address))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	poll.Every(10*time.Millisecond).For(Timeout).Until(t, fmt.Sprintf("the broker lists %d brokers", n), func() bool {
+		resp, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), client.SeedBrokers()[0])
+		return err == nil && len(resp.Brokers) == n
+	})
 }
 
 // StopBroker shuts a broker down, unless it has stopped, and fails the test if that is not clean.
