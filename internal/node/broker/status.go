@@ -50,7 +50,7 @@ func (b *Broker) reportingComponents() (c status.Components) {
 		c.Add(b.isr)
 		c.Add(b.fetchers)
 		c.Add(b.mirrorFetchers)
-		c.Add(b.snapshots)
+		c.Add(b.snapshots) // of consistent offsets, for the clusters that mirror this one
 		c.Add(status.MetricsFunc(b.writeFetchSessions))
 		c.Add(groupMetrics{b})
 		c.Add(b.shares)
@@ -70,8 +70,8 @@ func (b *Broker) reportingComponents() (c status.Components) {
 	if b.config.IsController() {
 		c.Add(b.controller)
 	}
-	// These name the retention configs that were in this node's former metadata log, and that the
-	// cluster has lost because a voter's disk was rolled back.
+	// If a voter's disk is rolled back, the cluster can lose metadata that this node has seen. Lost
+	// retention configs get a warning, because an older value may delete records.
 	c.Add(status.WarningsFunc(b.lostRetentionWarnings))
 	c.Add(b.cluster)
 	c.Add(b.server.Metrics())
@@ -87,7 +87,7 @@ func (b *Broker) reportingComponents() (c status.Components) {
 	return c
 }
 
-// warnings describes the problems of this node that its replicas do not show.
+// warnings returns the current warnings of all components of this node.
 func (b *Broker) warnings() []string { return b.reporting.Warnings() }
 
 // topicExists reports whether the published metadata has a topic with that name.

@@ -107,9 +107,7 @@ func New(opt Options) *Manager {
 		updating:        make(chan struct{}, 1),
 		flushingTopics:  make(map[string]bool),
 	}
-	m.repairs.mu.requested = make(map[*partition.Partition]int32)
-	m.repairs.wake = env.NewSignal()
-	m.repairs.reported = make(chan struct{})
+	m.repairs.init()
 	m.LeaderThrottle.SetRate(opt.Config.Static.Replication.LeaderThrottledRate)
 	return m
 }

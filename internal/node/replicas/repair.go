@@ -48,6 +48,12 @@ type repairQueue struct {
 	unfinished, replaced atomic.Int64 // replicas that await a step; logs replaced since startup
 }
 
+func (q *repairQueue) init() {
+	q.mu.requested = make(map[*partition.Partition]int32)
+	q.wake = env.NewSignal()
+	q.reported = make(chan struct{})
+}
+
 // RepairStats returns the number of replicas that await a step of their repair, and the number of
 // logs that have been replaced since startup. It is safe for concurrent use.
 func (m *Manager) RepairStats() (unfinished, replaced int64) {

@@ -84,7 +84,8 @@ type queryType[T, R any] struct {
 	command func(body T) txnCommand
 }
 
-// txnCommand is a command for the coordinator of the partition with the given index.
+// txnCommand is a command for the coordinator of the partition with the given index. The ticket
+// identifies the caller that waits for the reply.
 type txnCommand func(index int32, s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output
 
 // ask runs a query on the coordinators of the given partitions, wherever they are, and returns the

@@ -58,7 +58,7 @@ type progressPoller struct {
 	cuts           [cutLevels]*cutTracker
 	sequence       int64 // numbers the cuts
 	loggedOlder    bool  // offsets of an older version have been reported
-	loggedUpstream bool  // the first denied request about any upstream application has been reported
+	loggedUpstream bool  // a failure to read the offsets of an application that writes our input has been reported
 }
 
 func (pp *progressPoller) init(i *Instance) {
@@ -70,11 +70,14 @@ func (pp *progressPoller) init(i *Instance) {
 // run polls until ctx is done, or until a bounded run is complete.
 func (pp *progressPoller) run(ctx context.Context) error {
 	i := pp.instance
-	logged := false // only the first permanent error is logged, because polls repeat many times a second
+	// Polls repeat many times a second, so a permanent error is logged once until a poll succeeds.
+	logged := false
 	reporter := runReporter{instance: i}
 	for {
 		begun := pp.instance.now()
 		err := pp.poll(ctx, pp.instance.now)
+		// Another instance has started a bounded run of the other kind (RunToEnd or CatchUp), so this
+		// one can never complete. Every other error may pass.
 		if errors.Is(err, replacedRunError{}) {
 			return err
 		}
@@ -88,6 +91,7 @@ func (pp *progressPoller) run(ctx context.Context) error {
 		if err != nil {
 			minDelay = max(minDelay, pp.busyInterval())
 		} else {
+			logged = false
 			latest := pp.latest.Load()
 			reporter.report(latest)
 			if latest.isComplete() {
@@ -141,7 +145,7 @@ func (p *Plan) takesTurns() bool {
 // logSelfFeedingSubtopologies names the sub-topologies whose tasks take turns: they wait for
 // records that result from their own earlier ones, which costs a commit each time.
 func (i *Instance) logSelfFeedingSubtopologies() {
-	if i.config.ArrivalOrder {
+	if i.config.ArrivalOrder { // tasks process records as they arrive, and never wait for earlier ones
 		return
 	}
 	var warning error
@@ -224,12 +228,14 @@ func (pp *progressPoller) fetchSnapshot(ctx context.Context, now time.Time) (*pr
 	}
 	offsets := decodeOffsets(all)
 	// Tasks commit this with their offsets. It gets a new number if the sources and sinks differ
-	// from the committed ones, and tells downstream applications how many offsets to expect.
+	// from the committed ones. It includes the number of input partitions, from which an application
+	// that reads our output can tell whether all our tasks have committed a watermark.
 	version := i.plan.topologyVersionAfter(offsets, len(partitions))
 	offsets, err = pp.selectOffsets(ctx, offsets, partitions)
 	if err != nil {
 		return nil, err
 	}
+	// Later timestamps lie in the future, and are not trusted as a sign of progress.
 	futureThreshold := pp.instance.config.futureThreshold(moldau.Timestamp(now.UnixMilli()))
 	upstream := pp.fetchUpstreamProgress(ctx, offsets, futureThreshold) // of the applications that write our input
 	previous := pp.latest.Load()
@@ -328,9 +334,9 @@ func (pp *progressPoller) fetchBounds(ctx context.Context, partitions []moldau.T
 	if len(reachable) == 0 { // the delay may be on this side
 		return updateBounds(ctx, c, partitions, previous)
 	}
-	// Fetch them again in one call, which lists all high watermarks before any last stable offset.
-	// A task that reads up to the latter then misses no record that was appended before one below
-	// the former.
+	// The probes saw the leaders at different times. One call lists all high watermarks before any
+	// last stable offset, so that the end up to which a task reads one partition is never older than
+	// the high watermark of another.
 	bounds, err := fetch(reachable)
 	return append(bounds, unknown...), err
 }
@@ -409,8 +415,8 @@ func (pp *progressPoller) countInputPartitions(ctx context.Context, now time.Tim
 	}
 }
 
-// trackedSources returns the sources, upstream ones first, and all their partitions. It includes
-// the partitions that counts has beyond those that the instance knows.
+// trackedSources returns the sources, upstream ones first (by their rank in the flow of records), and
+// all their partitions. It includes the partitions that counts has beyond those that the instance knows.
 func (i *Instance) trackedSources(counts map[string]int32) (sources []trackedSource, all []moldau.TopicPartition) {
 	for n, sub := range i.plan.Subs {
 		for _, source := range sub.Sources {
@@ -440,7 +446,8 @@ func (i *Instance) writerLanes(source Source) (n int) {
 	return n
 }
 
-// countPartitionsOf returns the number of partitions that the selected sources read.
+// countPartitionsOf returns the number of partitions that some of the sources read. It selects them
+// by their Flow, which describes the role of a source in event time.
 func (i *Instance) countPartitionsOf(selected func(*Flow) bool) int {
 	n := 0
 	for _, sub := range i.plan.Subs {
