@@ -349,6 +349,7 @@ func TestSinkReadsTheEnvelopeOfTheSource(t *testing.T) {
 	to.exec(table)
 	sink := []string{"sink", to.name, "--topics", from.topic("t"), "--envelope", "debezium"}
 	to.start(sink...).awaitStop("--time-units")
+	to.start(append(sink, "--time-units", "a=us,b=ms,c=us,d=us,typo.d=ms")...).awaitStop("names typo.d")
 	to.start(append(sink, "--time-units", "a=us,b=ms,c=us,d=ms")...)
 	to.await(allRows, from.query(allRows))
 }

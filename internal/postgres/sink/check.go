@@ -72,7 +72,7 @@ func (s *session) check(ctx context.Context) (postgres.Findings, error) {
 		}
 		findings = append(findings, ofPositions...)
 	}
-	return findings, nil
+	return append(findings, checkTimeUnits(s.options.TimeUnits, s.feeds)...), nil
 }
 
 // ownTable is a table that the sink creates for itself, with its CREATE TABLE statement.

@@ -4,7 +4,11 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
+
+	"github.com/moldau/moldau/internal/postgres"
 )
 
 // Debezium writes most dates, times and intervals as numbers. Their unit depends on the type in the
@@ -75,6 +79,28 @@ func (d *decoder) unitOf(topic string, object document, c *column) timeUnit {
 		return timeUnit{}
 	}
 	return timeUnit{length: length, isSinceEpoch: c.isSinceEpoch(), mayBeWrong: !d.options.TrustTimeUnits}
+}
+
+// checkTimeUnits reports the entries of units that name no column. A mistyped entry would leave its
+// column to a more general one, and nothing reveals a time of day or an interval in a wrong unit.
+func checkTimeUnits(units map[string]time.Duration, feeds []*feed) (findings postgres.Findings) {
+	unused := maps.Clone(units)
+	for _, f := range feeds {
+		if f.table == nil { // the missing table is a finding already
+			return nil
+		}
+		for _, c := range f.table.columns {
+			delete(unused, c.Name)
+			delete(unused, f.Topic+"."+c.Name)
+		}
+	}
+	for _, entry := range slices.Sorted(maps.Keys(unused)) {
+		findings = append(findings, postgres.Finding{
+			Problem: fmt.Sprintf("--time-units names %s, which is not a column of the sink's tables", entry),
+			Remedy:  "Correct the entry, which is FIELD or TOPIC.FIELD, or remove it.",
+		})
+	}
+	return findings
 }
 
 // schemaUnits returns the units that the schema of object names, by field. It parses each schema

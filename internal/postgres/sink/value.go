@@ -219,8 +219,9 @@ func timestampText(n int64, unit timeUnit) ([]byte, error) {
 // gives a year after 9999. One that is too small turns the years 1973 to 2286 into early 1970, and
 // rarely into a whole second.
 func seemsMisread(t time.Time, unit time.Duration) bool {
-	isInEarly1970 := t.Unix() >= 1e5 && t.Unix() < 1e7
-	mayBeTooSmall := unit < time.Millisecond && isInEarly1970 && t.Nanosecond() != 0
+	isThousandTimesEarlier := unit < time.Millisecond && t.Unix() >= 1e5 && t.Unix() < 1e7
+	isMillionTimesEarlier := unit < time.Microsecond && t.Unix() >= 1e2 && t.Unix() < 1e4
+	mayBeTooSmall := (isThousandTimesEarlier || isMillionTimesEarlier) && t.Nanosecond() != 0
 	return t.Year() > 9999 || mayBeTooSmall
 }
 

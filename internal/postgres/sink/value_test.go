@@ -103,6 +103,16 @@ func TestTimeUnitsOfTheOptions(t *testing.T) {
 	expect(changeEvent("", "[1000,null]"), `{"00:00:01.000000000",NULL}`)
 }
 
+func TestTimeUnitMustNameAColumn(t *testing.T) {
+	feeds := []*feed{{Route: Route{Topic: "shop.t"}, table: newTimeDecoder("time", -1).table}}
+	for entry, isValid := range map[string]bool{"c": true, "shop.t.c": true, "x": false, "shop.x.c": false} {
+		findings := checkTimeUnits(map[string]time.Duration{entry: time.Millisecond}, feeds)
+		if err := findings.Err(); (err == nil) != isValid {
+			t.Errorf("%s: got %v", entry, err)
+		}
+	}
+}
+
 func TestOnlyAUnitWithATopicAppliesToADate(t *testing.T) {
 	d := newTimeDecoder("date", -1)
 	d.options.TimeUnits = map[string]time.Duration{"c": time.Microsecond}
@@ -122,6 +132,7 @@ func TestTimestampInAnotherUnitThanDeclaredIsABadRecord(t *testing.T) {
 		"1767225600001":    time.Microsecond,
 		"1767225600000001": time.Millisecond,
 		"1767225600000002": time.Nanosecond,
+		"1767225600000":    time.Nanosecond,
 	} {
 		d := newTimeDecoder("timestamp", -1)
 		d.options.TimeUnits = map[string]time.Duration{"c": unit}
