@@ -22,16 +22,16 @@ import (
 // If both fields are zero, the owner is unknown.
 type topicClaim struct {
 	isProven   bool   // the topic is the application's
-	otherGroup string // a group with a longer ID that refers to the topic, while the application does not
+	otherGroup string // a group with a longer ID that is proven to own the topic, while the application is not
 }
 
 // claimTopics examines the topics that are named like internal topics of a. It sets a.claims, and
 // puts those in a.topics that no other group is more likely to own.
 func (cl *Client) claimTopics(ctx context.Context, a *Application, topics kadm.TopicDetails) error {
 	name := a.Group.Name
-	groups, listErr := cl.ListGroups(ctx, nil /* states */, nil /* types */)
-	if !IsUsableList(listErr) {
-		return Translate(listErr)
+	groups, err := cl.ListGroups(ctx, nil /* states */, nil /* types */)
+	if !IsUsableList(err) {
+		return Translate(err)
 	}
 	if err := cl.loadOffsets(ctx, a); err != nil {
 		return err
@@ -41,30 +41,27 @@ func (cl *Client) claimTopics(ctx context.Context, a *Application, topics kadm.T
 	a.topics = make(kadm.TopicDetails)
 	for topic, details := range topics {
 		hasRival := false
-		referringRival := ""
+		owningRival := ""
 		for _, rival := range rivals {
 			fits := streamstopic.IsInternal(rival.Group.Name, topic)
 			hasRival = hasRival || fits
-			if fits && rival.refersTo(topic) {
-				referringRival = rival.Group.Name
+			if fits && rival.owns(topic) {
+				owningRival = rival.Group.Name
 			}
 		}
-		// Any group can read another's repartition topic, through a pattern or after a seek. So
-		// reading it is a proof only if no group with a longer ID is known to be a candidate, and
-		// none can be missing from the list.
-		mayBeOnlyReader := topicKind(name, topic) == "repartition" && (hasRival || listErr != nil)
-		isReferred := a.refersTo(topic)
+		isOwned := a.owns(topic)
 		var claim topicClaim
 		switch {
 		case streamstopic.FitsOnly(name, topic):
 			claim.isProven = true
-		case isReferred:
-			claim.isProven = referringRival == "" && !mayBeOnlyReader
+		case isOwned:
+			claim.isProven = owningRival == ""
 		default:
-			claim.otherGroup = referringRival
+			claim.otherGroup = owningRival
 		}
 		a.claims[topic] = claim
-		if claim.isProven || isReferred || !hasRival {
+		mayBeOwned := topicKind(name, topic) == "repartition" && a.reads(topic) && owningRival == ""
+		if claim.isProven || isOwned || mayBeOwned || !hasRival {
 			a.topics[topic] = details
 		}
 	}
@@ -79,7 +76,7 @@ func (cl *Client) loadRivals(ctx context.Context, name string, groups []GroupSum
 		if len(g.Name) <= len(name) || !slices.ContainsFunc(topics, fits) {
 			continue
 		}
-		// What cannot be read refers to no topic, so an error at worst leaves an owner unknown.
+		// What cannot be read proves nothing, so an error at worst leaves an owner unknown.
 		rival := &Application{Group: GroupDescription{Name: g.Name}, tasks: make(map[string]int)}
 		if described, _, err := cl.DescribeMembers(ctx, g.Name); err == nil {
 			rival.Group = described
@@ -100,13 +97,24 @@ func (cl *Client) loadOffsets(ctx context.Context, a *Application) error {
 	return nil
 }
 
-// refersTo reports whether the topology or the committed offsets show that a uses a topic as an
-// internal one. Reading a changelog does not count, because it may be another application's.
-func (a *Application) refersTo(topic string) bool {
+// reads reports whether a topic is a source in the topology of a, or has committed offsets.
+func (a *Application) reads(topic string) bool {
 	readsTopic := func(s Subtopology) bool { return slices.Contains(s.Reads, topic) }
-	isRead := len(a.offsets[topic]) > 0 || slices.ContainsFunc(a.Topology.Subtopologies, readsTopic)
+	return len(a.offsets[topic]) > 0 || slices.ContainsFunc(a.Topology.Subtopologies, readsTopic)
+}
+
+// owns reports whether the topology or the committed offsets show that a uses a topic as an internal
+// one. Reading is not enough: any group can read another's topic, for example through a pattern.
+func (a *Application) owns(topic string) bool {
+	isRead := a.reads(topic)
 	if topicKind(a.Group.Name, topic) == "repartition" {
-		return isRead
+		for _, o := range a.offsets[topic] {
+			if offsetmeta.HasRepartitionTopic(o.Metadata, topic) {
+				return true
+			}
+		}
+		writesTopic := func(s Subtopology) bool { return slices.Contains(s.Writes, topic) }
+		return isRead && slices.ContainsFunc(a.Topology.Subtopologies, writesTopic)
 	}
 	_, isInTopology := a.tasks[topic]
 	store := strings.TrimSuffix(strings.TrimPrefix(topic, a.Group.Name+"-"), "-changelog")

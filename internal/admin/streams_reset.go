@@ -33,7 +33,7 @@ type ResetResult struct {
 	Kept    []KeptTopic    `json:"keptTopics,omitempty"`
 }
 
-// KeptTopic is a topic that a reset has left alone because another group refers to it.
+// KeptTopic is a topic that a reset has left alone because another group owns it.
 type KeptTopic struct {
 	Topic string `json:"topic"`
 	Group string `json:"group"`
@@ -69,8 +69,9 @@ func (cl *Client) ResetApplication(ctx context.Context, a *Application, o ResetO
 	inputs := o.Inputs
 	for _, p := range a.Group.Partitions {
 		// A topic in Keep may be a real repartition topic, so its offsets change only if Inputs
-		// names it. A changelog with committed offsets is an input from another application.
-		isInternal := topicKind(name, p.Topic) == "repartition" || slices.Contains(result.Topics, p.Topic)
+		// names it. Another group's topic is an input, and so is a changelog with committed offsets.
+		mayBeRepartition := topicKind(name, p.Topic) == "repartition" && a.claims[p.Topic].otherGroup == ""
+		isInternal := mayBeRepartition || slices.Contains(result.Topics, p.Topic)
 		if p.Offset == nil || isInternal {
 			continue
 		}

@@ -1,9 +1,12 @@
 package cli
 
 import (
+	"log/slog"
 	"testing"
 
 	"github.com/moldau/moldau/internal/testkit/cluster"
+	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/serde"
 )
 
 // The group of app-v2 has expired, so only their names link its topics to it.
@@ -12,7 +15,7 @@ func TestResetSparesTheTopicsOfOtherApplications(t *testing.T) {
 	const (
 		plain     = "app-counts-changelog"
 		generated = "app-KSTREAM-AGGREGATE-STATE-STORE-0000000003-changelog"
-		committed = "app-by-word-repartition"
+		committed = "app-words-repartition"
 		unproven  = "app-word-counts-changelog"
 		foreign   = "app-v2-counts-changelog"
 	)
@@ -32,31 +35,56 @@ func TestResetSparesTheTopicsOfOtherApplications(t *testing.T) {
 
 	s.expectOutput("streams reset app --keep "+foreign+" --delete "+unproven, exitOK,
 		foreign+` +0 +0 +0\nin +0 +1 +0\n\n`+
-			generated+` deleted\n`+committed+` deleted\n`+plain+` deleted\n`+unproven+` deleted\n$`)
+			generated+` deleted\n`+plain+` deleted\n`+unproven+` deleted\n`+committed+` deleted\n$`)
 	s.expectOutput("topic describe "+foreign, exitOK, foreign)
 
 	s.mustRun("", "group", "seek", "app-v2", "--to", "end", "--topic", "in")
 	s.expectOutput("streams reset app", exitFailed, `--delete `+foreign+` `)
 }
 
-func TestResetNeedsMoreThanOffsetsAgainstALongerID(t *testing.T) {
-	s := newShell(t, "MOLDAU_BOOTSTRAP="+startTestBroker(t))
-	const foreign = "app-v2-x-repartition"
+func TestResetTellsTheOwnerOfARepartitionTopicFromAReader(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for rebalances")
+	}
+	bootstrap := startTestBroker(t)
+	s := newShell(t, "MOLDAU_BOOTSTRAP="+bootstrap)
+	// run processes a topic through the repartition topic APPLICATION-by-key-repartition.
+	run := func(application, input string) {
+		b := streams.NewBuilder()
+		streams.Source(b, input, serde.String, serde.String).Repartition(streams.Named("by-key")).To("out")
+		topology, err := b.Build()
+		if err != nil {
+			t.Fatal(err)
+		}
+		app, err := streams.New(topology, streams.Config{
+			ApplicationID: application,
+			Brokers:       []string{bootstrap},
+			Logger:        slog.New(slog.DiscardHandler),
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := app.RunToEnd(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	const own = "app-by-key-repartition"
+	const foreign = "app-v2-by-key-repartition"
 	s.mustRun("", "topic", "create", "in")
-	s.mustRun("", "topic", "create", foreign)
-	s.mustRun("", "group", "seek", "app", "--to", "end", "--topic", "in")
-	s.mustRun("", "group", "seek", "app-v2", "--to", "end", "--topic", "in")
-	s.expectOutput("streams reset app", exitFailed, `--delete `+foreign) // neither group refers to it
+	s.mustRun("", "topic", "create", "out")
+	s.mustRun("a:1\n", "produce", "in", "-K", ":")
+	run("app-v2", "in")
+	run("app", foreign)
+	s.expectOutput("streams reset app --dry-run", exitOK,
+		`\n`+foreign+` +0 (?s:.*)\n`+own+` would be deleted\n`+foreign+` would be kept, .* app-v2`)
 
-	s.mustRun("", "group", "seek", "app-v2", "--to", "end", "--topic", foreign)
-	s.expectOutput("streams reset app", exitOK, foreign+` kept, .* app-v2`)
-
-	s.mustRun("", "group", "seek", "app", "--to", "end", "--topic", foreign)
-	s.expectOutput("streams reset app", exitFailed, `--delete `+foreign) // both do
-
-	s.mustRun("", "group", "delete", "app-v2", "--topic", foreign)
-	s.expectOutput("streams reset app", exitFailed, `--delete `+foreign) // only app does
+	s.mustRun("", "group", "delete", "app-v2") // as if it had expired
+	s.expectOutput("streams reset app", exitFailed, `--delete `+foreign+` `)
 	s.expectOutput("topic describe "+foreign, exitOK, foreign)
+
+	// A reader with a longer ID is no owner either.
+	s.mustRun("", "group", "seek", "app-by", "--to", "end", "--topic", own)
+	s.expectOutput("streams reset app --keep "+foreign, exitOK, own+` deleted\n$`)
 }
 
 func TestResetThatCannotDeleteNamesItsTopics(t *testing.T) {

@@ -33,6 +33,11 @@ const OffsetEntry = CheckpointPrefix + "o"
 // it.
 const MarkerEntry = CheckpointPrefix + "p"
 
+// RepartitionEntry names an entry which shows that the offset's topic is a repartition topic of the
+// application, and not another's that it only reads. Its value is HashTopicName of the topic, because
+// the entry may be copied to other inputs.
+const RepartitionEntry = "~i"
+
 const (
 	headerBytes     = 1 + 8 // the version and the partition time
 	countBytes      = 4
@@ -81,20 +86,37 @@ func IsValid(metadata string) bool { return Decode(metadata) != nil }
 // HashStore returns the text that stands for a state store in the names of its checkpoint entries.
 func HashStore(store string) string { return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(store))) }
 
+// HashTopicName returns the number that stands for a topic's name in an entry.
+func HashTopicName(topic string) uint32 { return crc32.ChecksumIEEE([]byte(topic)) }
+
 // HasStore reports whether metadata has a checkpoint of the changelog of a state store.
 func HasStore(metadata, store string) bool {
+	prefix := CheckpointPrefix + HashStore(store)
+	return hasEntry(metadata, func(name string, _ uint64) bool {
+		original, _ := BeforeAccept(name)
+		return strings.HasPrefix(original, prefix)
+	})
+}
+
+// HasRepartitionTopic reports whether metadata says that topic is a repartition topic of the
+// application that has committed it.
+func HasRepartitionTopic(metadata, topic string) bool {
+	return hasEntry(metadata, func(name string, value uint64) bool {
+		return name == RepartitionEntry && value == uint64(HashTopicName(topic))
+	})
+}
+
+func hasEntry(metadata string, matches func(name string, value uint64) bool) bool {
 	b := Decode(metadata)
 	if len(b) < headerBytes+countBytes {
 		return false
 	}
-	prefix := CheckpointPrefix + HashStore(store)
 	for rest := b[headerBytes+countBytes:]; ; {
 		name, size, ok := firstEntry(rest)
 		if !ok {
 			return false
 		}
-		original, _ := BeforeAccept(name)
-		if strings.HasPrefix(original, prefix) {
+		if matches(name, binary.BigEndian.Uint64(rest[size-valueBytes:])) {
 			return true
 		}
 		rest = rest[size:]

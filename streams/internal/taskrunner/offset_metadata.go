@@ -86,7 +86,7 @@ func maxPartitionBytes(source Source, lanes int) int {
 	//   - Every partition has three: a marker of this version, the topology version, and the sinks
 	//     that depend on it.
 	//   - A repartition partition may have four that locate the positions of its lanes; see
-	//     addLaneEntries.
+	//     addLaneEntries. It also has offsetmeta.RepartitionEntry.
 	//   - A partition of an input topic has four times for its watermark instead, and two more that
 	//     track its idleness; see addClockEntries.
 	const smallEntries = 7
@@ -94,7 +94,7 @@ func maxPartitionBytes(source Source, lanes int) int {
 	const laneBytes = 5 // a varint for each element of inputProgress.lanes
 	n := len(progressMarker) + progressFields*binary.MaxVarintLen64 + smallEntries*entryBytes(confirmedTimeEntry)
 	if source.Internal {
-		return n + laneBytes*min(lanes, maxInlineLanes)
+		return n + entryBytes(offsetmeta.RepartitionEntry) + laneBytes*min(lanes, maxInlineLanes)
 	}
 	// Upstream applications that write an input topic each advance in event time at their own pace,
 	// so the slowest few get an entry with their time. Its name is producerEntryPrefix and at most
@@ -233,6 +233,9 @@ func (p *inputPartition) prepareMetadata(ofTask map[string]*moldau.Timestamp, op
 	}
 	if p.source.Internal {
 		p.addLaneEntries(all) // the read positions, if they are too many for inputProgress.lanes
+		// This lets `moldau streams reset` delete the topic. It is the last entry to be dropped.
+		all[offsetmeta.RepartitionEntry] = moldau.Timestamp(offsetmeta.HashTopicName(p.queue.Topic))
+		optional = slices.Concat([]optionalEntries{{offsetmeta.RepartitionEntry}}, optional)
 	} else {
 		// The event time that the partition has reached. All instances combine these times into the
 		// topic's watermark, the lowest timestamp that is still expected from it.
