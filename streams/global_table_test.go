@@ -85,6 +85,7 @@ func TestGlobalTable(t *testing.T) {
 			if err := s.cluster.CreateTopics(t.Context(), []cluster.Topic{{Name: "shops", Partitions: 3}}); err != nil {
 				t.Fatal(err)
 			}
+			s.accept()
 			s.restart()
 		}, "west", "~"},
 	} {

@@ -18,6 +18,8 @@ const (
 	// ChangelogTopicPrefix starts the name of a state store's entry. The lower 32 bits of the value
 	// hold HashChangelogTopic, and the upper ones the generation of the store's checkpoint.
 	ChangelogTopicPrefix = CheckpointPrefix + "@"
+	// GlobalTopicPrefix starts the name of the entry that holds HashInputTopic of a global table's topic.
+	GlobalTopicPrefix = CheckpointPrefix + "g"
 )
 
 // HashInputTopic returns 0 only for the zero ID, which is unknown.
@@ -81,7 +83,8 @@ func (t Translation) translate(name string, value uint64) uint64 {
 	// `moldau streams accept` renames the entries of a checkpoint. They are translated all the
 	// same.
 	name, _ = BeforeAccept(name)
-	if hash, ok := t.inputs[int64(value)]; ok && name == InputTopicEntry {
+	isInput := name == InputTopicEntry || strings.HasPrefix(name, GlobalTopicPrefix)
+	if hash, ok := t.inputs[int64(value)]; ok && isInput {
 		return uint64(hash)
 	}
 	if hash, ok := t.changelogs[uint32(value)]; ok && strings.HasPrefix(name, ChangelogTopicPrefix) {

@@ -22,6 +22,7 @@ import (
 // The rows are in the engine. Tasks cache their lookups and call Changed to invalidate them.
 type GlobalTable struct {
 	topic    string
+	topicID  ident.TopicID // of the topic that the rows are from
 	spec     StoreSpec
 	convert  func(*record.Record) error // validates a record and turns it into a row; may be nil
 	rows     *store.Global
@@ -111,6 +112,10 @@ func (g *globals) open(ctx context.Context, t *GlobalTable, now moldau.Timestamp
 	t.rows = g.instance.stores.Global(t.topic, t.spec)
 	bounds, err := t.rows.Open(ctx, n, now)
 	if err != nil {
+		return err
+	}
+	t.topicID = t.rows.TopicID()
+	if err := g.checkTopicID(ctx, t); err != nil {
 		return err
 	}
 	if err := g.catchUp(ctx, t, bounds, now); err != nil {

@@ -6,11 +6,12 @@ import (
 	"fmt"
 
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/offsetmeta"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
 // globalMismatchError stops an instance whose global table has rows that its topic no longer has,
-// or has missed records. As in Kafka Streams, the next start rebuilds the table. Tasks would
+// or has missed records. As in Kafka Streams, a later start rebuilds the table. Tasks would
 // otherwise join with outdated or missing rows while it is read again.
 type globalMismatchError struct {
 	at     cluster.Position
@@ -56,4 +57,46 @@ func (g *globals) handleInvalidPosition(
 	i.queries.SetUnreadable(storeID{Name: t.spec.Name})
 	t.mismatch = &globalMismatchError{at: from, reason: reason}
 	return errors.Join(t.mismatch, t.rows.Invalidate(ctx))
+}
+
+// globalTopicEntry names the checkpoint entry that has a hash of the ID of a global table's topic.
+func globalTopicEntry(topic string) string {
+	return fmt.Sprintf("%s%08x", offsetmeta.GlobalTopicPrefix, offsetmeta.HashTopicName(topic))
+}
+
+// addGlobalTopicEntries makes the task commit which topics the global tables were loaded from.
+func (t *Task) addGlobalTopicEntries() {
+	for _, g := range t.worker.instance.globals.tables {
+		name := globalTopicEntry(g.topic)
+		if t.budget.reserveOptional(name) {
+			*t.metadataEntry(name) = hashTopicID(g.topicID)
+		}
+	}
+}
+
+// checkTopicID returns an error if the table's topic was recreated after a task's last commit. Only an
+// operator knows when such a topic is complete again, and says so with `moldau streams accept`, which
+// renames the entries. The local state cannot serve for this check, because a restart may lose it.
+func (g *globals) checkTopicID(ctx context.Context, t *GlobalTable) error {
+	i := g.instance
+	var offsets []cluster.Offset
+	err := i.retry(ctx, func() (err error) {
+		offsets, err = i.cluster.AllOffsets(ctx, i.config.Application)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	current := hashTopicID(t.topicID)
+	for _, o := range offsets {
+		found, _ := checkpointEntries(o)
+		committed := found[globalTopicEntry(t.topic)]
+		isRecreated := committed != 0 && current != 0 && committed != current
+		if isRecreated {
+			return fmt.Errorf("the topic was deleted and recreated after the offset of %v was committed, so joins "+
+				"may miss rows. Once the topic has its records, stop all instances and run `moldau streams accept %s`",
+				o.TopicPartition, i.config.Application)
+		}
+	}
+	return nil
 }

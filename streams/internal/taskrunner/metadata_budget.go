@@ -194,6 +194,7 @@ func (t *Task) chooseMetadataEntries() (err error) {
 	omittedNames := t.addGeneratedNames() // of stores and topics, to detect that a change has renamed them
 	omittedStores := t.fitStoreEntries()
 	omitted = slices.Concat(omitted, omittedNames, omittedStores)
+	t.addGlobalTopicEntries()
 	t.fitOptionalStoreEntries()
 	t.fitTopicEntries()
 	t.fitWatermarkEntries()

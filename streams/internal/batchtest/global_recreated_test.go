@@ -1,0 +1,66 @@
+package batchtest
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/internal/cluster"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+	"github.com/moldau/moldau/streams/serde"
+	"github.com/moldau/moldau/streams/state"
+)
+
+func TestRecreatedGlobalTopicMustBeAccepted(t *testing.T) {
+	t.Parallel()
+	b := streams.NewBuilder()
+	table := streams.GlobalTableSource(b, "other", serde.String, serde.String)
+	keyOf := func(key, _ string) string { return key }
+	countOne := func(_, _ string) string { return ":1" }
+	streams.JoinGlobal(textSource(b, "in"), table, keyOf, countOne).To("out")
+	plan := build(t, b).Plan()
+	r := newTextRun(t, 1)
+	// restart runs an instance without local state, as a supervisor may.
+	restart := func() error {
+		config := textConfig()
+		config.Engine = state.NewMemory()
+		i := taskrunner.New(r.cluster, plan, config)
+		if err := i.StartManual(t.Context()); err != nil {
+			return err
+		}
+		return i.RunUntilIdle(fixedTime())
+	}
+	mustRestart := func() {
+		t.Helper()
+		if err := restart(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	createTopic := func(name string) {
+		topic := cluster.Topic{Name: name, Partitions: r.partitionsOf(name)}
+		if err := r.cluster.CreateTopics(t.Context(), []cluster.Topic{topic}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	createTopic("out")
+	r.put("other", 0, minute(0), "a")
+	r.put("in", 0, minute(0), "a")
+	mustRestart()
+	r.expectCounted(1)
+
+	for round := range 2 { // accept applies only once
+		r.cluster.DeleteTopic("other")
+		createTopic("other")
+		r.put("in", 0, minute(1), "a")
+		for range 2 {
+			if err := restart(); err == nil || !strings.Contains(err.Error(), "moldau streams accept") {
+				t.Fatalf("a start with the empty topic returned %v", err)
+			}
+		}
+		r.put("other", 0, minute(0), "a")
+		r.accept()
+		mustRestart()
+		r.expectCounted(2 + round)
+		mustRestart()
+	}
+}
