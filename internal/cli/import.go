@@ -183,6 +183,9 @@ func writeImportReport(w io.Writer, r importer.Report) {
 	for _, line := range r.Recovered {
 		fmt.Fprintln(w, "recovered:", line)
 	}
+	for _, line := range r.Lost {
+		fmt.Fprintln(w, "lost:", line)
+	}
 	for _, line := range r.Corrupt {
 		fmt.Fprintln(w, "corrupt:", line)
 	}

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"path/filepath"
 	"strconv"
@@ -24,6 +25,10 @@ const (
 	checkpointSuffix = ".checkpoint"
 	quorumState      = "quorum-state"
 )
+
+// assumedShutdown stands for any unclean shutdown of Apache Kafka, which does not record the kind.
+// It is the kind for which the least data counts as a torn write: zeros, or the prefix of a batch.
+const assumedShutdown = commitlog.ShutdownKilled
 
 // sourceCluster is the state obtained by replaying Apache Kafka's KRaft metadata log.
 type sourceCluster struct {
@@ -49,9 +54,8 @@ func newCluster() *sourceCluster {
 }
 
 // readCluster replays the latest snapshot and the log after it in dir, a __cluster_metadata-0
-// directory. After an unclean shutdown it ignores the last segment from its first invalid batch on,
-// even if valid ones follow, because Apache Kafka's recovery truncates there too. Any other
-// unreadable data is an error.
+// directory. After an unclean shutdown it ignores a torn write at the end of the log. Any other
+// unreadable data is an error, although Apache Kafka's recovery would truncate the log there.
 func readCluster(fsys env.FS, dir string, clean bool) (*sourceCluster, error) {
 	c := newCluster()
 	if err := c.readVoters(fsys, dir); err != nil {
@@ -62,7 +66,7 @@ func readCluster(fsys env.FS, dir string, clean bool) (*sourceCluster, error) {
 		return nil, err
 	}
 	if snapshot != "" {
-		if err := c.readFile(fsys, filepath.Join(dir, snapshot), 0 /* from */); err != nil {
+		if err := c.readSnapshot(fsys, filepath.Join(dir, snapshot)); err != nil {
 			return nil, err
 		}
 		c.end = end
@@ -117,20 +121,84 @@ func (c *sourceCluster) readLog(fsys env.FS, dir string, clean bool) error {
 			return fmt.Errorf("%s starts at offset %d, but the preceding metadata ends at %d: "+
 				"a snapshot or segment is missing", f.Name, f.Base, c.end)
 		}
-		err := c.readFile(fsys, filepath.Join(dir, f.Name), c.end)
-		if errors.Is(err, commitlog.ErrInvalidBatch) && last && !clean { // a torn write
-			c.torn = true
-			err = nil
+		segment := commitlog.SegmentFile{Base: f.Base, Path: filepath.Join(dir, f.Name), Size: f.Info.Size()}
+		mayBeTorn := last && !clean
+		if err := c.readSegment(fsys, segment, mayBeTorn); err != nil {
+			return fmt.Errorf("read %s: %w", segment.Path, err)
 		}
-		if err != nil {
-			return err
+	}
+	// Apache Kafka writes a producer snapshot at the log end offset when it rolls or closes the log.
+	for _, f := range files {
+		if f.Ext == commitlog.SnapshotExt && f.Base > c.end {
+			return fmt.Errorf("%s ends at offset %d, but %s shows that it was longer: %w",
+				dir, c.end, f.Name, errCorruptMetadata)
 		}
 	}
 	return nil
 }
 
-// readFile applies the records of a segment or snapshot, starting at offset from.
-func (c *sourceCluster) readFile(fsys env.FS, path string, from moldau.Offset) error {
+// errCorruptMetadata means that records of the metadata log are unreadable or missing, and that a
+// torn write does not explain it.
+var errCorruptMetadata = errors.New("committed topics, ACLs or configs may be lost; restore the metadata log " +
+	"from a backup or another node, or let Apache Kafka recover it, check the metadata and stop Kafka cleanly")
+
+// readSegment applies the records of a segment from c.end on.
+func (c *sourceCluster) readSegment(fsys env.FS, s commitlog.SegmentFile, mayBeTorn bool) error {
+	f, err := fsys.OpenRead(s.Path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	from := c.end
+	next := s.Base
+	pos, walkErr := commitlog.Walk(f, 0, s.Size, func(pos int64, b record.Batch) error {
+		// The CRC does not cover the base offset, and readBatch would skip a batch with a low one.
+		if b.BaseOffset() < next {
+			return fmt.Errorf("byte %d: offset %d is below the expected offset %d: %w",
+				pos, b.BaseOffset(), next, errCorruptMetadata)
+		}
+		next = b.LastOffset() + 1
+		return c.readBatch(b, from)
+	})
+	if !errors.Is(walkErr, commitlog.ErrInvalidBatch) {
+		return walkErr
+	}
+	wasCommitted := next < from // a snapshot has only committed records
+	if mayBeTorn && !wasCommitted {
+		c.torn, err = isTornWrite(f, s, commitlog.CorruptRange{From: pos, Offset: next})
+		if err != nil || c.torn {
+			return err
+		}
+	}
+	return fmt.Errorf("%w: %w", walkErr, errCorruptMetadata)
+}
+
+// isTornWrite reports whether f, the file of the last segment s, ends from the start of r on in zeros
+// or in the prefix of one batch. A batch of full length may have been committed and corrupted later.
+func isTornWrite(f env.File, s commitlog.SegmentFile, r commitlog.CorruptRange) (bool, error) {
+	isTorn, err := new(commitlog.Inspector).IsTornWrite(f, s, r, commitlog.RangeContext{
+		ShutdownKind: assumedShutdown,
+		LastSegment:  true,
+		LastRange:    true,
+	})
+	if err != nil || !isTorn {
+		return false, err
+	}
+	// A complete batch whose length field is too high looks like a prefix, but its CRC matches.
+	const batchBytesMax = 8 << 20 // KRaft's limit
+	size := s.Size - r.From
+	if size < record.HeaderLen || size > batchBytesMax {
+		return true, nil
+	}
+	rest := make(record.Batch, size)
+	if _, err := io.ReadFull(io.NewSectionReader(f, r.From, size), rest); err != nil {
+		return false, err
+	}
+	return !rest.CRCValid(), nil
+}
+
+// readSnapshot applies the records of a snapshot.
+func (c *sourceCluster) readSnapshot(fsys env.FS, path string) error {
 	f, err := fsys.OpenRead(path)
 	if err != nil {
 		return err
@@ -140,7 +208,7 @@ func (c *sourceCluster) readFile(fsys env.FS, path string, from moldau.Offset) e
 	if err != nil {
 		return err
 	}
-	_, err = commitlog.Walk(f, 0, size, func(_ int64, b record.Batch) error { return c.readBatch(b, from) })
+	_, err = commitlog.Walk(f, 0, size, func(_ int64, b record.Batch) error { return c.readBatch(b, 0 /* from */) })
 	if err != nil {
 		return fmt.Errorf("read %s: %w", path, err)
 	}

@@ -43,7 +43,8 @@ type Options struct {
 	// Link hard-links sealed segments instead of copying them. The target must be on the same
 	// volume.
 	Link bool
-	// Recover allows importing after an unclean shutdown.
+	// Recover allows importing after an unclean shutdown, and importing logs that end below their
+	// high watermark.
 	Recover bool
 	// Partial allows skipping topics that cannot be imported completely.
 	Partial bool
@@ -57,6 +58,9 @@ var (
 	ErrPartial = errors.New("topics would be skipped")
 )
 
+// errRecordsLost means that a log lacks committed records. Options.Recover overrides it.
+var errRecordsLost = errors.New("restore the log in the source, or accept the loss with --recover")
+
 // Report is the result of an import.
 type Report struct {
 	To         string `json:"to"`
@@ -64,6 +68,8 @@ type Report struct {
 	Bytes      int64  `json:"bytes"`
 	// Recovered describes each truncation or repair made by log recovery.
 	Recovered []string `json:"recovered"`
+	// Lost lists the logs that end below their checkpointed high watermark.
+	Lost []string `json:"lost"`
 	// Corrupt lists the corrupt logs. They are readable up to the corruption and reject appends.
 	Corrupt []string `json:"corrupt"`
 	// Open lists the open transactions, which block read_committed consumers until the coordinator
@@ -81,7 +87,7 @@ func (p *Plan) Run(ctx context.Context, o Options) (Report, error) {
 		return Report{}, err
 	}
 	r := importRun{plan: p, opt: o, dir: dir}
-	r.mu.report = Report{To: o.To, Recovered: []string{}, Corrupt: []string{}, Open: []string{}}
+	r.mu.report = Report{To: o.To, Recovered: []string{}, Lost: []string{}, Corrupt: []string{}, Open: []string{}}
 	r.mu.logs = make(map[moldau.TopicPartition]cluster.BootstrapLog)
 	err = r.importAll(ctx)
 	return r.mu.report, errors.Join(err, dir.Close())
@@ -195,7 +201,7 @@ func (r *importRun) importAll(ctx context.Context) error {
 
 // sort makes the report independent of the order in which partitions finished.
 func (r *Report) sort() {
-	for _, lines := range [][]string{r.Recovered, r.Corrupt, r.Open} {
+	for _, lines := range [][]string{r.Recovered, r.Lost, r.Corrupt, r.Open} {
 		slices.Sort(lines)
 	}
 }
@@ -257,6 +263,7 @@ func (r *importRun) recoverPartition(tp moldau.TopicPartition, t Topic, part Par
 		TopicID:         t.id,
 		Config:          cfg,
 		Clean:           r.plan.Clean,
+		ShutdownKind:    assumedShutdown,
 		RecoveryPoint:   moldau.Offset(part.RecoveryPoint),
 		FirstDirty:      part.firstDirty,
 		RequireComplete: !compacted,
@@ -273,6 +280,13 @@ func (r *importRun) recoverPartition(tp moldau.TopicPartition, t Topic, part Par
 	end := log.End()
 	if err := log.Close(); err != nil && !errors.Is(err, commitlog.ErrCorrupt) {
 		return err
+	}
+	lost := ""
+	if corruption == nil && end < moldau.Offset(part.HighWatermark) {
+		lost = fmt.Sprintf("the committed offsets %d to %d are missing", end, part.HighWatermark-1)
+	}
+	if lost != "" && !r.opt.Recover {
+		return fmt.Errorf("%s: %w", lost, errRecordsLost)
 	}
 	if compacted && corruption == nil {
 		if err := fillGaps(r.opt.Env.FS, r.dir.PartitionDir(tp), end); err != nil {
@@ -295,6 +309,9 @@ func (r *importRun) recoverPartition(tp moldau.TopicPartition, t Topic, part Par
 	if recovery.Reason != "" {
 		report.Recovered = append(report.Recovered, fmt.Sprintf("%v: truncated at offset %d, %d bytes: %s",
 			tp, recovery.TruncatedAt, recovery.TruncatedBytes, recovery.Reason))
+	}
+	if lost != "" {
+		report.Lost = append(report.Lost, fmt.Sprintf("%v: %s", tp, lost))
 	}
 	if corruption != nil {
 		report.Corrupt = append(report.Corrupt, fmt.Sprintf("%v: %v", tp, corruption))

@@ -306,11 +306,11 @@ func (p *Plan) addWarnings(c *sourceCluster) {
 		warnf("Apache Kafka was not stopped cleanly: logs are recovered, as after a crash of the broker")
 	}
 	if c.torn {
-		warnf("the metadata log ended in a torn write, which was never acknowledged")
+		warnf("the metadata log ended in a torn write, which this node never acknowledged")
 	}
 	if c.voters != 1 { // only a sole voter's log is certain to be committed
 		warnf("the metadata comes from a quorum of %s: "+
-			"the last changes before the shutdown may not have been committed", describeVoters(c.voters))
+			"the last changes before the shutdown may be missing or uncommitted", describeVoters(c.voters))
 	}
 	if len(c.brokers) > 1 {
 		warnf("the cluster had %d brokers, but the target is a single broker: each partition will have one replica",
