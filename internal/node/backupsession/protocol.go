@@ -123,6 +123,9 @@ type Log struct {
 	Start       moldau.Offset     `json:"start"`
 	End         moldau.Offset     `json:"end"` // exclusive; no record from here on is committed
 	Compacted   bool              `json:"compacted,omitzero"`
+	// FirstDirty is the first offset that has not been compacted, or 0 if unknown. Every transaction
+	// that began below it has ended below End.
+	FirstDirty moldau.Offset `json:"first_dirty,omitzero"`
 	// Error says why End is unknown. Temporary reports that a later attempt may succeed.
 	Error     string `json:"error,omitzero"`
 	Temporary bool   `json:"temporary,omitzero"`

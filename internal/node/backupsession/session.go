@@ -182,6 +182,7 @@ func (s *session) readLogOffsets(ctx context.Context, l *Log, stage Stage) error
 	case log == nil || pinned.pin == nil:
 		return fmt.Errorf("%w: %w", partition.ErrOffline, p.Failure())
 	}
+	firstDirty := log.FirstDirty() // before the end offset, which then follows the markers that it implies
 	// A new leader's high watermark may be below records that its predecessor has committed, and stays
 	// there while the ISR is too small. Its log has all of them.
 	end := log.End()
@@ -200,6 +201,7 @@ func (s *session) readLogOffsets(ctx context.Context, l *Log, stage Stage) error
 	}
 	l.Start = pinned.pin.Start
 	l.End = end
+	l.FirstDirty = firstDirty
 	l.Compacted = p.Settings().Log.CompactEnabled
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -73,6 +73,7 @@ func (c *creator) copyLog(
 			Start:      from.Start,
 			End:        from.End,
 			Files:      []File{},
+			FirstDirty: from.FirstDirty,
 			Corruption: listing.Corruption,
 		},
 	}

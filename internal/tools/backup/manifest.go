@@ -76,6 +76,9 @@ type Partition struct {
 	Start     moldau.Offset `json:"start"`
 	End       moldau.Offset `json:"end"`
 	Files     []File        `json:"files"`
+	// FirstDirty is the first offset that had not been compacted, or 0 if unknown. Every transaction
+	// that began below it has ended, even if compaction has removed its marker.
+	FirstDirty moldau.Offset `json:"first_dirty,omitzero"`
 	// Corruption is set if the log was corrupt and its files were copied verbatim. End is then the
 	// minimum offset that the log should reach.
 	Corruption string `json:"damage,omitempty"`

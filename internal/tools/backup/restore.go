@@ -266,6 +266,7 @@ func (r *restorer) restorePartition(ctx context.Context, p Partition) error {
 		TopicID:       id,
 		Config:        commitlog.DefaultConfig(),
 		RecoveryPoint: p.End,
+		FirstDirty:    p.FirstDirty, // ends the transactions whose markers compaction has removed
 		LogStart:      p.Start,
 	})
 	if err != nil {

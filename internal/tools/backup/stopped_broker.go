@@ -76,10 +76,11 @@ var errRunning = errors.New("the broker is running")
 // stoppedBroker is a source that reads the directories of one broker, which it has locked.
 type stoppedBroker struct {
 	brokerDirs
-	locked                 []*logdir.Directory
-	state                  snapshot
-	partitionDirs          map[moldau.TopicPartition]string
-	starts, recoveryPoints map[moldau.TopicPartition]moldau.Offset // from the checkpoint files
+	locked        []*logdir.Directory
+	state         snapshot
+	partitionDirs map[moldau.TopicPartition]string
+	// These offsets are from the checkpoint files.
+	starts, recoveryPoints, firstDirty map[moldau.TopicPartition]moldau.Offset
 }
 
 // openStopped locks the directories and reads their metadata. It returns errRunning if a broker
@@ -132,7 +133,12 @@ func (s *stoppedBroker) open() error {
 		for i, p := range topic.Partitions {
 			tp := moldau.TopicPartition{Topic: topic.Name, Partition: int32(i)}
 			id := backupsession.LogID{Topic: topic.ID, Partition: tp.Partition}
-			log := backupsession.Log{ID: id, Start: s.starts[tp], End: math.MaxInt64} // copy all batches
+			log := backupsession.Log{
+				ID:         id,
+				Start:      s.starts[tp],
+				End:        math.MaxInt64, // copy all batches
+				FirstDirty: s.firstDirty[tp],
+			}
 			if absent[tp] {
 				log.Error = fmt.Sprintf("these directories of node %d have no replica; the brokers %v had one",
 					self, p.Replicas)
@@ -168,6 +174,7 @@ func (s *stoppedBroker) locatePartitions() error {
 	s.partitionDirs = make(map[moldau.TopicPartition]string)
 	s.starts = make(map[moldau.TopicPartition]moldau.Offset)
 	s.recoveryPoints = make(map[moldau.TopicPartition]moldau.Offset)
+	s.firstDirty = make(map[moldau.TopicPartition]moldau.Offset)
 	for _, d := range s.dirs {
 		parts, err := d.Partitions()
 		if err != nil {
@@ -189,6 +196,8 @@ func (s *stoppedBroker) locatePartitions() error {
 		if err := s.mergeCheckpoint(s.recoveryPoints, d, logdir.RecoveryPoints); err != nil {
 			return err
 		}
+		// Without this checkpoint, a restore only lists more transactions as open.
+		_ = s.mergeCheckpoint(s.firstDirty, d, logdir.FirstDirty)
 	}
 	return nil
 }
@@ -200,6 +209,9 @@ func (s *stoppedBroker) mergeCheckpoint(
 	offsets map[moldau.TopicPartition]moldau.Offset, d *logdir.Directory, c logdir.Checkpoint,
 ) error {
 	saved, err := d.ReadCheckpoint(c)
+	if err != nil {
+		return err
+	}
 	for tp, o := range saved {
 		dir, isFound := s.partitionDirs[tp]
 		if isFound && filepath.Dir(dir) != filepath.Clean(d.Path()) {
@@ -207,7 +219,7 @@ func (s *stoppedBroker) mergeCheckpoint(
 		}
 		offsets[tp] = max(offsets[tp], o)
 	}
-	return err
+	return nil
 }
 
 func (s *stoppedBroker) snapshot() *snapshot { return &s.state }
