@@ -1,0 +1,67 @@
+package logmanager
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/store/commitlog"
+)
+
+// An export succeeds although the first batch of an open transaction is corrupt, so only the
+// retention loop can report that batch.
+func TestRetentionReportsCorruptionThatKeepsATransactionOpen(t *testing.T) {
+	disk := memfs.New()
+	h := newHarness(t, disk, "/data")
+	p := h.addDirtyPartition("t", 0)
+	builder := record.NewBuilder(0)
+	builder.ProducerID = 7
+	builder.ProducerEpoch = 0
+	builder.BaseSequence = 0
+	builder.Transactional = true
+	builder.Add(record.Record{Timestamp: moldau.Timestamp(time.Now().UnixMilli()), Key: []byte("k")})
+	batch, err := builder.Build(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = p.WithLog(func(log *commitlog.Log) error {
+		_, err := log.Append(batch, 0)
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	h.appendDuplicateKeys(p, 7) // the segments begin at the offsets 0, 4 and 7
+	segment, err := disk.Open("/data/t-0/" + commitlog.FileName(0, commitlog.SegmentExt))
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = segment.WriteAt(make([]byte, record.HeaderLen), 0)
+	if err := errors.Join(err, segment.Close()); err != nil {
+		t.Fatal(err)
+	}
+	export, err := p.Log().Export(4)
+	if err != nil {
+		t.Fatal(err)
+	}
+	export.Release()
+	if err := p.Fault(); err != nil {
+		t.Fatalf("the partition has a fault before retention has run: %v", err)
+	}
+
+	h.ApplyRetention()
+	if err := p.Fault(); !errors.Is(err, commitlog.ErrCorrupt) {
+		t.Errorf("the fault is %v, want ErrCorrupt", err)
+	}
+	const want = "partition t-0 is corrupt: kept the transaction of producer 7 open"
+	if problems := strings.Join(h.Problems(), "\n"); !strings.Contains(problems, want) {
+		t.Errorf("the problems are %q, want %q", problems, want)
+	}
+	if !p.Online() {
+		t.Errorf("the partition is offline: %v", p.Failure())
+	}
+}
