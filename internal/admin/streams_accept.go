@@ -20,11 +20,17 @@ type AcceptedOffset struct {
 	Offset    int64  `json:"offset"`
 }
 
+// AcceptOptions limits what AcceptApplication accepts.
+type AcceptOptions struct {
+	// GlobalTables accepts only that the topics of global tables were recreated.
+	GlobalTables bool
+}
+
 // AcceptApplication declares the current state of a stopped streams application to be right for its
 // current offsets. An offset's metadata holds a checkpoint: entries that tie the offset to the
 // application's state. This commits the offsets again with their checkpoints marked as accepted, so
 // that the application takes whatever state it finds to be right.
-func (cl *Client) AcceptApplication(ctx context.Context, a *Application) (AcceptResult, error) {
+func (cl *Client) AcceptApplication(ctx context.Context, a *Application, opt AcceptOptions) (AcceptResult, error) {
 	name := a.Group.Name
 	result := AcceptResult{Offsets: []AcceptedOffset{}}
 	if n := len(a.Group.Members); n > 0 {
@@ -48,8 +54,12 @@ func (cl *Client) AcceptApplication(ctx context.Context, a *Application) (Accept
 			Hint:    fmt.Sprintf("set them first with: moldau group seek %s --topic TOPIC --to end", name),
 		}
 	}
+	accept := offsetmeta.Accept
+	if opt.GlobalTables {
+		accept = offsetmeta.AcceptGlobalTopics
+	}
 	for _, o := range offsets.Sorted() {
-		o.Metadata = offsetmeta.Accept(o.Metadata)
+		o.Metadata = accept(o.Metadata)
 		offsets[o.Topic][o.Partition] = o
 		result.Offsets = append(result.Offsets, AcceptedOffset{Topic: o.Topic, Partition: o.Partition, Offset: o.At})
 	}

@@ -10,7 +10,8 @@ import (
 )
 
 func newStreamsAccept(c *cli) *cobra.Command {
-	return &cobra.Command{
+	var options admin.AcceptOptions
+	cmd := &cobra.Command{
 		Use:   "accept APPLICATION",
 		Short: "Let an application continue with incomplete state or moved offsets",
 		Long: `Declare that the state of an application is right for its current offsets.
@@ -38,13 +39,16 @@ To reprocess the input with empty state instead, use "moldau streams reset".`,
 			}
 			// AcceptApplication commits the current offsets again, with a mark that the state is
 			// accepted.
-			result, err := cl.admin.AcceptApplication(cmd.Context(), a)
+			result, err := cl.admin.AcceptApplication(cmd.Context(), a, options)
 			if err != nil {
 				return err
 			}
 			return c.print(result, func(w io.Writer) { writeAcceptResult(w, result) })
 		},
 	}
+	cmd.Flags().BoolVar(&options.GlobalTables, "global-tables", false,
+		"accept only that the topics of global tables were recreated")
+	return cmd
 }
 
 func writeAcceptResult(w io.Writer, r admin.AcceptResult) {

@@ -9,7 +9,7 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-func TestStreamsAcceptAfterSeek(t *testing.T) {
+func TestStreamsAccept(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for rebalances")
 	}
@@ -20,6 +20,11 @@ func TestStreamsAcceptAfterSeek(t *testing.T) {
 	b := streams.NewBuilder()
 	keys := streams.Source(b, topic, serde.String, serde.String)
 	streams.GroupBy(keys, func(k, _ string) string { return k }).Count(streams.Materialized("counts"))
+	global := topic + "-global"
+	s.mustRun("", "topic", "create", global)
+	table := streams.GlobalTableSource(b, global, serde.String, serde.String)
+	first := func(a, _ string) string { return a }
+	streams.JoinGlobal(keys, table, first, first).ForEach(func(_, _ string) {})
 	topology, err := b.Build()
 	if err != nil {
 		t.Fatal(err)
@@ -38,8 +43,18 @@ func TestStreamsAcceptAfterSeek(t *testing.T) {
 	if err := run(); err != nil {
 		t.Fatal(err)
 	}
+	s.mustRun("", "topic", "delete", global, "--yes")
+	s.mustRun("", "topic", "create", global)
+	if err := run(); err == nil || !strings.Contains(err.Error(), "accept "+name+" --global-tables") {
+		t.Fatalf("with a recreated global topic, the application returned %v", err)
+	}
+	s.mustRun("", "streams", "accept", name, "--global-tables")
+	if err := run(); err != nil {
+		t.Fatalf("after the global topic was accepted: %v", err)
+	}
 	for _, remedy := range []string{"accept", "reset"} {
 		s.mustRun("", "group", "seek", name, "--topic", topic, "--to", "start")
+		s.mustRun("", "streams", "accept", name, "--global-tables") // which does not accept the seek
 		if err := run(); err == nil || !strings.Contains(err.Error(), "moldau streams "+remedy+" "+name) {
 			t.Fatalf("after a seek, the application returned %v", err)
 		}

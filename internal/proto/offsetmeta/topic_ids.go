@@ -57,7 +57,21 @@ func NewTranslation(copies map[ident.TopicID]ident.TopicID) Translation {
 
 // Apply returns metadata with the IDs of the copies. It leaves other IDs, so that an application still
 // notices a topic that was recreated before it was copied. Metadata of another format is unchanged.
-func (t Translation) Apply(metadata string) string {
+func (t Translation) Apply(metadata string) string { return replaceValues(metadata, t.translate) }
+
+// AcceptGlobalTopics returns metadata in which the IDs of the topics of global tables are unknown, so
+// that the application loads the topics that it finds. Unlike Accept, it leaves all other checks.
+func AcceptGlobalTopics(metadata string) string {
+	return replaceValues(metadata, func(name string, value uint64) uint64 {
+		if strings.HasPrefix(name, GlobalTopicPrefix) {
+			return 0
+		}
+		return value
+	})
+}
+
+// replaceValues returns metadata with the values that replace returns for its entries.
+func replaceValues(metadata string, replace func(name string, value uint64) uint64) string {
 	b := Decode(metadata)
 	hasChanged := false
 	for rest := b[min(len(b), headerBytes+countBytes):]; ; {
@@ -67,8 +81,9 @@ func (t Translation) Apply(metadata string) string {
 		}
 		field := rest[size-valueBytes : size]
 		value := binary.BigEndian.Uint64(field)
-		if translated := t.translate(name, value); translated != value {
-			binary.BigEndian.PutUint64(field, translated)
+		replaced := replace(name, value)
+		if replaced != value {
+			binary.BigEndian.PutUint64(field, replaced)
 			hasChanged = true
 		}
 		rest = rest[size:]

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/moldau/moldau/internal/proto/offsetmeta"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
@@ -58,7 +59,9 @@ func TestRecreatedGlobalTopicMustBeAccepted(t *testing.T) {
 			}
 		}
 		r.put("other", 0, minute(0), "a")
-		r.accept()
+		r.cluster.EditOffsets(application, func(o *cluster.Offset) {
+			o.Metadata = offsetmeta.AcceptGlobalTopics(o.Metadata)
+		})
 		mustRestart()
 		r.expectCounted(2 + round)
 		mustRestart()

@@ -20,7 +20,8 @@ type globalMismatchError struct {
 
 func (e *globalMismatchError) Error() string {
 	return fmt.Sprintf("the global table of topic %s no longer matches it: partition %d cannot continue at offset %d, "+
-		"because %s. Start the application again once the topic has its records, which rebuilds the table",
+		"because %s. Start the application again once the topic has its records, which rebuilds the table. "+
+		"If the topic was recreated, first run `moldau streams accept --global-tables`",
 		e.at.Topic, e.at.Partition, e.at.Offset, e.reason)
 }
 
@@ -76,7 +77,7 @@ func (t *Task) addGlobalTopicEntries() {
 
 // checkTopicID returns an error if the table's topic was recreated after a task's last commit. Only an
 // operator knows when such a topic is complete again, and says so with `moldau streams accept`, which
-// renames the entries. The local state cannot serve for this check, because a restart may lose it.
+// clears the entries. The local state cannot serve for this check, because a restart may lose it.
 func (g *globals) checkTopicID(ctx context.Context, t *GlobalTable) error {
 	i := g.instance
 	var offsets []cluster.Offset
@@ -94,8 +95,8 @@ func (g *globals) checkTopicID(ctx context.Context, t *GlobalTable) error {
 		isRecreated := committed != 0 && current != 0 && committed != current
 		if isRecreated {
 			return fmt.Errorf("the topic was deleted and recreated after the offset of %v was committed, so joins "+
-				"may miss rows. Once the topic has its records, stop all instances and run `moldau streams accept %s`",
-				o.TopicPartition, i.config.Application)
+				"may miss rows. Once the topic has its records, stop all instances and run "+
+				"`moldau streams accept %s --global-tables`", o.TopicPartition, i.config.Application)
 		}
 	}
 	return nil

@@ -194,8 +194,8 @@ func (t *Task) chooseMetadataEntries() (err error) {
 	omittedNames := t.addGeneratedNames() // of stores and topics, to detect that a change has renamed them
 	omittedStores := t.fitStoreEntries()
 	omitted = slices.Concat(omitted, omittedNames, omittedStores)
-	t.addGlobalTopicEntries()
 	t.fitOptionalStoreEntries()
+	t.addGlobalTopicEntries()
 	t.fitTopicEntries()
 	t.fitWatermarkEntries()
 	for _, name := range unused {
