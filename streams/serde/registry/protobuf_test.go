@@ -89,6 +89,29 @@ func TestProtobufFromOtherClients(t *testing.T) {
 	expectItem(payload)
 }
 
+func TestProtobufMessagesAreNotConfused(t *testing.T) {
+	t.Parallel()
+	fake, client := start(t)
+	const (
+		otherPackage = `syntax = "proto3"; package billing; message Order { message Line {} }`
+		afterMap     = `syntax = "proto3"; package acme;
+			message Order { map<string, string> labels = 1; message Line {} message Refund {} }`
+	)
+	fake.SeedSchema("billing", 1, 1, sr.Schema{Schema: otherPackage, Type: sr.TypeProtobuf})
+	fake.SeedSchema("shop", 1, 2, sr.Schema{Schema: afterMap, Type: sr.TypeProtobuf})
+	lines := must(protobuf.Dynamic(client, shopMessage("acme.Order.Line")))
+	const billingLine = "\x00\x00\x00\x00\x01\x04\x00\x00"
+	const refund = "\x00\x00\x00\x00\x02\x04\x00\x02"
+	for data, want := range map[string]string{billingLine: "of package billing", refund: "is message [0 1]"} {
+		_, err := serde.Bind(lines, usersTopic).Decode([]byte(data))
+		expectError(t, err, want, false)
+	}
+	stored := serde.Bind(lines, serde.Context{Topic: "app-lines-changelog", Usage: serde.Store})
+	if _, err := stored.Decode([]byte(billingLine)); err != nil {
+		t.Errorf("state from before the package was renamed: %v", err)
+	}
+}
+
 func TestProtobufGeneratedType(t *testing.T) {
 	t.Parallel()
 	_, client := start(t)

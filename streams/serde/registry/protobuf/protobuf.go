@@ -105,34 +105,39 @@ func (f format[T]) CanWrite(s registry.Schema) bool {
 	return err == nil
 }
 
-// Encoder returns a function that writes a message of schema s. Protobuf is encoded alike for
-// external and internal topics, so it ignores the flag that tells them apart.
-func (f format[T]) Encoder(s registry.Schema, _ bool) (func([]byte, T) ([]byte, error), error) {
-	paths, err := findMessage(s, f.descriptor)
+// locate finds the message in schema s. An internal topic has only one type, so the application can
+// read its state after it has renamed the package.
+func (f format[T]) locate(s registry.Schema, external bool) (location, error) {
+	found, err := findMessage(s, f.descriptor)
+	if err != nil || !external {
+		return found, err
+	}
+	return found, found.checkPackage(f.descriptor)
+}
+
+func (f format[T]) Encoder(s registry.Schema, external bool) (func([]byte, T) ([]byte, error), error) {
+	found, err := f.locate(s, external)
 	if err != nil {
 		return nil, err
 	}
-	indexes := appendIndexes(nil, paths[0]) // counted without the entry types of maps
+	indexes := appendIndexes(nil, found.path)
 	return func(dst []byte, v T) ([]byte, error) { return f.Append(append(dst, indexes...), v) }, nil
 }
 
-func (f format[T]) Decoder(s registry.Schema, _ bool) (func([]byte) (T, error), error) {
-	paths, err := findMessage(s, f.descriptor)
+func (f format[T]) Decoder(s registry.Schema, external bool) (func([]byte) (T, error), error) {
+	found, err := f.locate(s, external)
 	if err != nil {
 		return nil, err
 	}
 	return func(b []byte) (v T, err error) {
 		var buffer [8]int
-		path, b, err := cutIndexes(buffer[:0], b)
+		path, b, err := cutIndexes(buffer[:0], b) // never empty
 		if err != nil {
 			return v, err
 		}
-		// The two paths count the messages without and with the entry types of maps. Clients use
-		// both. If a schema declares a map before nested messages, one path can thus stand for two
-		// of them, which the data cannot tell apart.
-		if !slices.Equal(path, paths[0]) && !slices.Equal(path, paths[1]) {
+		if !slices.Equal(path, found.path) && !slices.Equal(path, found.otherPath) {
 			return v, fmt.Errorf("%w: the data is message %v of its schema, but %s is message %v",
-				registry.ErrUnknownType, slices.Clone(path), f.descriptor.FullName(), paths[0])
+				registry.ErrUnknownType, slices.Clone(path), f.descriptor.FullName(), found.path)
 		}
 		return f.Decode(b)
 	}, nil

@@ -84,26 +84,48 @@ func withoutMapEntries(messages []*descriptorpb.DescriptorProto) []*descriptorpb
 	return slices.DeleteFunc(slices.Clone(messages), isMapEntry)
 }
 
-// findMessage returns the path of a message in schema s, counted without and with the entry types of
-// maps. The package may differ.
-func findMessage(s registry.Schema, message protoreflect.MessageDescriptor) (paths [2][]int, err error) {
+// location says where a schema declares a message.
+type location struct {
+	packageName string
+	path        []int // counted without the entry types of maps, as Confluent's Java client does
+	// otherPath counts the entry types, as other clients do. It is nil if path's way of counting
+	// leads to another message there.
+	otherPath []int
+}
+
+// findMessage locates a message in schema s, whatever the schema's package is.
+func findMessage(s registry.Schema, message protoreflect.MessageDescriptor) (location, error) {
 	file, err := parse(s.Text)
 	if err != nil {
-		return paths, fmt.Errorf("invalid Protobuf schema: %w", err)
+		return location{}, fmt.Errorf("invalid Protobuf schema: %w", err)
 	}
+	found := location{packageName: file.GetPackage()}
 	name := strings.TrimPrefix(string(message.FullName()), string(message.ParentFile().Package())+".")
 	messages := file.GetMessageType()
 	for part := range strings.SplitSeq(name, ".") {
 		matches := func(m *descriptorpb.DescriptorProto) bool { return m.GetName() == part }
 		index := slices.IndexFunc(messages, matches)
 		if index < 0 {
-			return paths, fmt.Errorf("%w: the schema has no message %s", registry.ErrUnknownType, name)
+			return location{}, fmt.Errorf("%w: the schema has no message %s", registry.ErrUnknownType, name)
 		}
-		paths[0] = append(paths[0], slices.IndexFunc(withoutMapEntries(messages), matches))
-		paths[1] = append(paths[1], index)
+		found.path = append(found.path, slices.IndexFunc(withoutMapEntries(messages), matches))
+		found.otherPath = append(found.otherPath, index)
 		messages = messages[index].GetNestedType()
 	}
-	return paths, nil
+	if nameAt(file, found.otherPath, false /* countEntries */) != "" {
+		found.otherPath = nil
+	}
+	return found, nil
+}
+
+// checkPackage returns an error if the schema and the message both have a package, and those differ.
+func (l location) checkPackage(message protoreflect.MessageDescriptor) error {
+	own := string(message.ParentFile().Package())
+	if own == "" || l.packageName == "" || own == l.packageName {
+		return nil
+	}
+	return fmt.Errorf("%w: the schema is of package %s, and so has no message %s",
+		registry.ErrUnknownType, l.packageName, message.FullName())
 }
 
 // nameAt returns the full name of the message at path in file, or "". A path has the index of a
