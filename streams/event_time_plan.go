@@ -272,6 +272,8 @@ func (g *flowGraph) observesEachUpdate(n, table *node) bool {
 	switch {
 	case n.recordsViewUpdates: // a join must be able to read the table as it was before each update
 		return true
+	case n.emitsEarly: // a cached update may include records from after an early result was due
+		return true
 	case n.suppressesWindows() && len(g.lookupsInStoreOf(n)) > 0: // a lookup reads the buffered updates that are due
 		return true
 	case n.isUserProcessor:

@@ -57,6 +57,7 @@ type node struct {
 	zonedWindows           *Windows          // its windows, if their length depends on a time zone or the calendar
 	hasInclusiveEnd        bool              // its windows include their end, as sessions do
 	holdsUntilWindowCloses bool              // it holds each row until the row's window closes
+	emitsEarly             bool              // it also emits the rows of open windows, because of EmitEarly
 	hasOwnClock            bool              // it commits an event time with the offsets, besides its stores' times
 	deletesExpiredRows     bool              // a table that deletes its rows by event time
 

@@ -42,13 +42,8 @@ func SuppressUntilWindowCloses[K, V any](t Table[Windowed[K], V], opts ...Suppre
 			"topology, so that their grace period is known")
 		return t
 	}
-	if interval, ok := o.earlyInterval.Get(); ok {
-		if interval < time.Millisecond {
-			t.b.addError("early results every %v: the interval must be at least 1ms", interval)
-		}
-		// t normally caches its updates and emits only the latest at each commit. That one may include
-		// records from after an early result was due, so t must emit each update at once.
-		t.enableEmitEach()
+	if interval, ok := o.earlyInterval.Get(); ok && interval < time.Millisecond {
+		t.b.addError("early results every %v: the interval must be at least 1ms", interval)
 	}
 	return suppress(t, grace, open, Windowed[K].end, o)
 }
@@ -132,6 +127,7 @@ func suppress[K, V any](
 	n.maxOutputDelay = maxOutputDelay
 	n.learnsExpiryFromTombstones = true
 	n.holdsUntilWindowCloses = windowEnd != nil
+	n.emitsEarly = o.earlyInterval.ok
 	spec := &storeSpec{
 		name:            storeName,
 		changelog:       !o.loggingDisabled,

@@ -12,7 +12,7 @@ import (
 //
 // The interval is in event time. For tumbling and hopping windows over ordered input, an early
 // result has exactly the records before its multiple, live and in a replay. A record that is out of
-// order counts in a later result.
+// order counts in a later result. For that, all upstream tables emit each update, as with EmitEach.
 func EmitEarly(interval time.Duration) SuppressWindowsOption {
 	return optionFunc(func(o *options) { o.earlyInterval = Some(interval) })
 }

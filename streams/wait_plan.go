@@ -160,7 +160,10 @@ func (g *flowGraph) toleratesSkew(a, b *node) bool {
 	return !slices.ContainsFunc(reachable(g.successors, common...), func(n *node) bool {
 		// holdsRecords means that n keeps its input until the watermark has passed it. A lookup or
 		// a processor anywhere downstream rules out a skew, because its result may depend on the
-		// exact order of the records.
+		// exact order of the records. So does an early result, which must not include later records.
+		if n.emitsEarly {
+			return true
+		}
 		followsWatermark := n.aggregatesWindows() || n.holdsRecords()
 		appliesUpdatesAtOnce := n.isTable && !followsWatermark
 		isPartOfLookup := func() bool { return len(g.tablesLookedUpBy(n)) > 0 || g.isLookedUpAsStored(n) }
