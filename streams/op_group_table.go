@@ -26,6 +26,10 @@ type GroupedTable[K, V any] struct {
 }
 
 // GroupTable groups the rows of t. f returns a row's group key and the value to aggregate.
+//
+// The value to subtract is computed again from a row's previous value. Reset the application if you
+// change f, what add and subtract do with a value, or a function that computes t and whose result is
+// not Materialized. Otherwise an aggregate subtracts values that it has not added.
 func GroupTable[K, V any, L comparable, W any](t Table[K, V], f func(K, V) (L, W), opts ...Option) GroupedTable[L, W] {
 	f = isolatePair(f)       // f receives and returns copies
 	requireExactOldValues(t) // the value that is subtracted must be the one that was added

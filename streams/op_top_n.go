@@ -2,6 +2,7 @@ package streams
 
 import (
 	"encoding/binary"
+	"fmt"
 	"math"
 
 	"github.com/moldau/moldau"
@@ -21,7 +22,11 @@ type Score interface {
 //
 // The result follows updates and deletions of t: when a row leaves the top, the next one moves up.
 // The operator therefore keeps every row of t in a second store, whose name ends in "-ranking". A
-// group without rows is deleted. If you change rank, give the store a new name.
+// group without rows is deleted.
+//
+// The operator finds a stored row by ranking its previous value again. Reset the application if you
+// change rank, or a function that computes t and whose result is not Materialized. Otherwise outdated
+// rows stay in the top. The operator logs a warning when it misses a row's previous value.
 //
 // G needs a default serde. The result needs one from WithValueSerde or Builder.UseJSON.
 func TopN[K, V any, G comparable, S Score](
@@ -332,6 +337,9 @@ func (r *ranker[G, K, V]) write(rankKey string, row Opt[KeyValue[K, V]], ts mold
 	if err != nil {
 		return err
 	}
+	if !row.ok && !entry.present {
+		r.warnOfMissingRow(rankKey)
+	}
 	if r.allExpiry != nil && row.ok {
 		r.allExpiry.beforeWrite(entry, ts) // schedules the entry's removal
 	}
@@ -339,6 +347,16 @@ func (r *ranker[G, K, V]) write(rankKey string, row Opt[KeyValue[K, V]], ts mold
 	entry.value, entry.present = row.Get()
 	entry.time = ts
 	return nil
+}
+
+// warnOfMissingRow reports that the ranking lacks the old value of a change. The row may be stored
+// with another score, or in a group of another task. Removing it would not repair the ranking, whose
+// other rows have outdated scores too.
+func (r *ranker[G, K, V]) warnOfMissingRow(rankKey string) {
+	r.all.store.Warn("store "+r.ranking.name+" lacks the previous value of a row, so its top may stay wrong; "+
+		"reset the application if rank or a function before it has changed, or if the operator was added later; "+
+		"without exactly-once, a repeated update can also be the cause",
+		fmt.Errorf("no entry has the key %.100q", rankKey))
 }
 
 // updateTop reads the top of a group again, unless both rank keys of the change are below it.
