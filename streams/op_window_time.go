@@ -84,6 +84,7 @@ func aggregateWindows[K, V, A any](g aggregable[K, V], w Windows, prefix string,
 	t.requireValueSerde(func(values serde.Serde[A]) {
 		spec.query = windowFormat(inner, values, w.endOf)
 		setStoreFormat(spec, w.layoutName(), inner, values)
+		spec.format.Zone = w.zoneOffsets()
 	})
 	a.connectInputs(spec, func(task *taskrunner.Task) func(*Record[K, V]) {
 		open := openWindowAggregator[K, V, A]

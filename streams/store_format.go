@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
@@ -49,6 +50,24 @@ func (w Windows) layoutName() string {
 		name += " in zone " + w.zone.String()
 	}
 	return name
+}
+
+// zoneOffsets describes a time zone whose name does not identify it: the machine's local zone, or a
+// fixed one, which can have any name. It returns "" for other zones. The hash of the text is
+// committed. Its dates are long past, so that an update of the time zone database does not change it.
+func (w Windows) zoneOffsets() string {
+	if w.zone == nil {
+		return ""
+	}
+	january := time.Date(2015, time.January, 1, 0, 0, 0, 0, time.UTC)
+	july := january.AddDate(0, 6, 0)
+	start, end := january.In(w.zone).ZoneBounds()
+	isFixed := start.IsZero() && end.IsZero()
+	if !isFixed && w.zone.String() != "Local" {
+		return ""
+	}
+	return fmt.Sprintf("the UTC offsets %d ms in January and %d ms in July 2015",
+		utcOffset(w.zone, timestamp(january)), utcOffset(w.zone, timestamp(july)))
 }
 
 // setStoreFormat records the layout and the serdes of s, and returns s. keys encodes a store key

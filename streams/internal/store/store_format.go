@@ -11,6 +11,7 @@ import (
 type Format struct {
 	Layout       string // the kind of content, such as windows of some size
 	Keys, Values string // encodings
+	Zone         string // the offsets of the windows' time zone, if its name in Layout does not identify it
 	// CheckRow, if set, returns an error if the store's serdes would misread a stored row.
 	CheckRow func(s *Store, key, value []byte) error
 }
@@ -18,9 +19,14 @@ type Format struct {
 // unknownFormat is the hash of an empty field.
 const unknownFormat = "0000"
 
-// hashes returns four hexadecimal digits each for the layout, the keys and the values.
+// hashes returns four hexadecimal digits each for the layout, the keys, the values and, if there is
+// one, the zone. Releases that do not know the zone take the longer result for an unknown format.
 func (f Format) hashes() (hashes string) {
-	for _, part := range []string{f.Layout, f.Keys, f.Values} {
+	parts := []string{f.Layout, f.Keys, f.Values}
+	if f.Zone != "" {
+		parts = append(parts, f.Zone)
+	}
+	for _, part := range parts {
 		hashes += fmt.Sprintf("%04x", uint16(crc32.ChecksumIEEE([]byte(part)))) // the CRC of "" is 0
 	}
 	return hashes
@@ -28,17 +34,22 @@ func (f Format) hashes() (hashes string) {
 
 // compare returns an error if f differs from the format with the given hashes.
 func (f Format) compare(before string) error {
-	now := f.hashes()
-	if len(before) != len(now) {
+	const digits = len(unknownFormat) // of each hash
+	const withoutZone, withZone = 3 * digits, 4 * digits
+	if len(before) != withoutZone && len(before) != withZone {
 		// Another release of this library has hashed other fields. That format is unknown, and so
 		// counts as compatible.
 		return nil
 	}
-	for i, what := range []string{
-		"it now holds " + f.Layout, "its keys are now encoded as " + f.Keys,
+	changes := []string{
+		"it now holds " + f.Layout,
+		"its keys are now encoded as " + f.Keys,
 		"its values are now encoded as " + f.Values,
-	} {
-		const digits = len(unknownFormat) // of each hash
+		"its time zone now has " + f.Zone,
+	}
+	now := f.hashes()
+	common := min(len(before), len(now)) / digits // the zone is compared only if both have one
+	for i, what := range changes[:common] {
 		stored := before[digits*i:][:digits]
 		current := now[digits*i:][:digits]
 		if stored != current && stored != unknownFormat && current != unknownFormat {
