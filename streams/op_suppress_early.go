@@ -13,6 +13,9 @@ import (
 // The interval is in event time. For tumbling and hopping windows over ordered input, an early
 // result has exactly the records before its multiple, live and in a replay. A record that is out of
 // order counts in a later result. For that, all upstream tables emit each update, as with EmitEach.
+//
+// If a later version of the topology adds or removes EmitEarly or changes the interval, the rows that
+// are buffered keep their schedule once. They may skip early results, or have an additional one.
 func EmitEarly(interval time.Duration) SuppressWindowsOption {
 	return optionFunc(func(o *options) { o.earlyInterval = Some(interval) })
 }
