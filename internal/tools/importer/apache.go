@@ -26,10 +26,6 @@ const (
 	quorumState      = "quorum-state"
 )
 
-// assumedShutdown stands for any unclean shutdown of Apache Kafka, which does not record the kind.
-// It is the kind for which the least data counts as a torn write: zeros, or the prefix of a batch.
-const assumedShutdown = commitlog.ShutdownKilled
-
 // sourceCluster is the state obtained by replaying Apache Kafka's KRaft metadata log.
 type sourceCluster struct {
 	codecs record.Codecs
@@ -177,7 +173,7 @@ func (c *sourceCluster) readSegment(fsys env.FS, s commitlog.SegmentFile, mayBeT
 // or in the prefix of one batch. A batch of full length may have been committed and corrupted later.
 func isTornWrite(f env.File, s commitlog.SegmentFile, r commitlog.CorruptRange) (bool, error) {
 	isTorn, err := new(commitlog.Inspector).IsTornWrite(f, s, r, commitlog.RangeContext{
-		ShutdownKind: assumedShutdown,
+		ShutdownKind: commitlog.ShutdownKilled,
 		LastSegment:  true,
 		LastRange:    true,
 	})

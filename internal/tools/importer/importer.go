@@ -263,7 +263,7 @@ func (r *importRun) recoverPartition(tp moldau.TopicPartition, t Topic, part Par
 		TopicID:         t.id,
 		Config:          cfg,
 		Clean:           r.plan.Clean,
-		ShutdownKind:    assumedShutdown,
+		ShutdownKind:    commitlog.ShutdownUnknown, // Apache Kafka does not record it
 		RecoveryPoint:   moldau.Offset(part.RecoveryPoint),
 		FirstDirty:      part.firstDirty,
 		RequireComplete: !compacted,
@@ -288,7 +288,7 @@ func (r *importRun) recoverPartition(tp moldau.TopicPartition, t Topic, part Par
 	if lost != "" && !r.opt.Recover {
 		return fmt.Errorf("%s: %w", lost, errRecordsLost)
 	}
-	if compacted && corruption == nil {
+	if compacted { // also if it is corrupt: a repair would otherwise truncate it at the first gap
 		if err := fillGaps(r.opt.Env.FS, r.dir.PartitionDir(tp), end); err != nil {
 			return err
 		}
@@ -306,7 +306,7 @@ func (r *importRun) recoverPartition(tp moldau.TopicPartition, t Topic, part Par
 	for _, note := range recovery.Notes {
 		report.Recovered = append(report.Recovered, fmt.Sprintf("%v: %s", tp, note))
 	}
-	if recovery.Reason != "" {
+	if recovery.Reason != "" && corruption == nil {
 		report.Recovered = append(report.Recovered, fmt.Sprintf("%v: truncated at offset %d, %d bytes: %s",
 			tp, recovery.TruncatedAt, recovery.TruncatedBytes, recovery.Reason))
 	}
@@ -331,12 +331,7 @@ func fillGaps(fsys env.FS, dir string, end moldau.Offset) error {
 	if err != nil {
 		return err
 	}
-	report.Findings = slices.DeleteFunc(report.Findings, func(f logtool.Finding) bool { return f.Kind != logtool.Gap })
-	if len(report.Findings) == 0 {
-		return nil
-	}
-	// This repair mode fills each gap with empty batches.
-	if err := logtool.PlanLogRepair(fsys, report, logtool.RepairSkipCorrupt).Apply(); err != nil {
+	if err := logtool.PlanFillGaps(fsys, report).Apply(); err != nil {
 		return fmt.Errorf("fill offset gaps left by compaction: %w", err)
 	}
 	return nil

@@ -81,10 +81,7 @@ func (p *RepairPlan) Apply() error {
 // PlanLogRepair plans the repair of the findings in report. If mode is empty, it plans only the
 // steps that lose no records.
 func PlanLogRepair(fsys env.FS, report LogReport, mode RepairMode) *RepairPlan {
-	p := &repairPlanner{fsys: fsys, dir: report.Dir, plan: new(RepairPlan)}
-	// Resume points let recovery skip to byte positions, which a repair may change.
-	p.plan.prepare = func() error { return commitlog.RemoveResumePoints(fsys, report.Dir) }
-	p.epochs, _ = commitlog.ReadEpochs(fsys, report.Dir) // treat an unreadable checkpoint as missing
+	p := newRepairPlanner(fsys, report.Dir)
 	// A finding has the affected bytes of its file in From and To, the first lost offset in Offset,
 	// and the first readable offset after it in Next.
 	var lost, other []Finding
@@ -117,6 +114,31 @@ func PlanLogRepair(fsys env.FS, report LogReport, mode RepairMode) *RepairPlan {
 	return p.plan
 }
 
+// PlanFillGaps plans to fill the offset gaps in report with empty batches. Unlike PlanLogRepair, it
+// leaves corrupt data and the corruption marker in place.
+func PlanFillGaps(fsys env.FS, report LogReport) *RepairPlan {
+	p := newRepairPlanner(fsys, report.Dir)
+	isCorrupt := make(map[string]bool) // by file
+	for _, f := range report.Findings {
+		if f.Kind == CorruptData {
+			isCorrupt[f.File] = true
+		}
+	}
+	for _, f := range report.Findings {
+		if f.Kind != Gap {
+			continue
+		}
+		edits := []edit{{f.From, f.To, p.buildFillerBatches(f)}}
+		description := fmt.Sprintf("fill offsets %d to %d of %s", f.Offset, f.Next-1, filepath.Base(f.File))
+		if isCorrupt[f.File] { // its indexes cannot be rebuilt, but no batch moves
+			p.plan.Add(description, func() error { return p.editFile(f.File, edits) })
+			continue
+		}
+		p.planRewrite(f.File, edits, "%s", description)
+	}
+	return p.plan
+}
+
 type repairPlanner struct {
 	fsys   env.FS
 	dir    string
@@ -124,6 +146,14 @@ type repairPlanner struct {
 	epochs []commitlog.Epoch // empty if the checkpoint cannot be trusted
 	// truncated holds the names of the segments and snapshots that a planned truncation sets aside.
 	truncated []string
+}
+
+func newRepairPlanner(fsys env.FS, dir string) *repairPlanner {
+	p := &repairPlanner{fsys: fsys, dir: dir, plan: new(RepairPlan)}
+	// Resume points let recovery skip to byte positions, which a repair may change.
+	p.plan.prepare = func() error { return commitlog.RemoveResumePoints(fsys, dir) }
+	p.epochs, _ = commitlog.ReadEpochs(fsys, dir) // treat an unreadable checkpoint as missing
+	return p
 }
 
 func (p *repairPlanner) addStep(do func() error, format string, args ...any) {
