@@ -154,3 +154,18 @@ func TestTornFirstBatchIsTruncated(t *testing.T) {
 		t.Errorf("corrupt %q, recovered %q", report.Corrupt, report.Recovered)
 	}
 }
+
+func TestCorruptFirstBatchDoesNotStopTheImport(t *testing.T) {
+	segment := slices.Concat(damagedBatch(t, 0), ordersBatch(t, 1))
+	fsys, e := loadCrashedFixture(t, map[moldau.Offset][]byte{0: segment})
+	report := mustRecover(t, e)
+	if report.Partitions != 5 || len(report.Corrupt) != 1 || !strings.Contains(report.Corrupt[0], "offline") {
+		t.Errorf("%d partitions, corrupt %q", report.Partitions, report.Corrupt)
+	}
+	if losses := lossesInCopy(t, fsys); !slices.Equal(losses, corruptAt(0)) {
+		t.Errorf("the copy has %q, want %q", losses, corruptAt(0))
+	}
+	if !slices.Equal(readFile(t, fsys, importedOrders+"/00000000000000000000.log"), segment) {
+		t.Error("the copy of the segment was changed")
+	}
+}

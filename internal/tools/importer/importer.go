@@ -248,11 +248,18 @@ func (r *importRun) reportProgress(n int64) {
 	}
 }
 
-// recoverPartition opens the copied log with the same checks as a broker start, and records its
-// offsets.
-func (r *importRun) recoverPartition(tp moldau.TopicPartition, t Topic, part Partition) error {
-	// A log that is or was compacted may have offset gaps.
-	compacted := part.compacted || strings.Contains(t.Configs["cleanup.policy"], "compact")
+// recoveredLog is the state of a copied log after recovery.
+type recoveredLog struct {
+	start, end moldau.Offset
+	recovery   commitlog.Recovery // what was truncated or rebuilt
+	corruption error
+	producers  []commitlog.Producer
+}
+
+// recoverLog opens the copied log with the same checks as a broker start, and closes it again.
+func (r *importRun) recoverLog(
+	tp moldau.TopicPartition, t Topic, part Partition, compacted bool,
+) (recoveredLog, error) {
 	cfg := commitlog.DefaultConfig()
 	cfg.CompactEnabled = compacted // recovery then ends the transactions whose markers were removed
 	log, err := commitlog.Open(commitlog.Options{
@@ -270,54 +277,77 @@ func (r *importRun) recoverPartition(tp moldau.TopicPartition, t Topic, part Par
 		Compacted:       compacted,
 		LogStart:        moldau.Offset(part.LogStart),
 	})
+	var corruption *commitlog.Corruption
+	if errors.As(err, &corruption) { // the log is marked as corrupt, like one that can be opened
+		return recoveredLog{
+			start:      moldau.Offset(part.LogStart),
+			end:        moldau.Offset(part.LogStart),
+			corruption: fmt.Errorf("offline, because no record is readable: %w", corruption),
+		}, nil
+	}
+	if err != nil {
+		return recoveredLog{}, err
+	}
+	recovered := recoveredLog{
+		start:     log.Start(),
+		end:       log.End(),
+		recovery:  log.Recovery(),
+		producers: log.Producers(),
+	}
+	if corruption := log.Corruption(); corruption != nil {
+		recovered.corruption = corruption
+	}
+	if err := log.Close(); err != nil && !errors.Is(err, commitlog.ErrCorrupt) {
+		return recoveredLog{}, err
+	}
+	return recovered, nil
+}
+
+// recoverPartition recovers the copied log and records its offsets.
+func (r *importRun) recoverPartition(tp moldau.TopicPartition, t Topic, part Partition) error {
+	// A log that is or was compacted may have offset gaps.
+	compacted := part.compacted || strings.Contains(t.Configs["cleanup.policy"], "compact")
+	log, err := r.recoverLog(tp, t, part, compacted)
 	if err != nil {
 		return err
 	}
-	recovery := log.Recovery() // what Open has truncated or rebuilt
-	corruption := log.Corruption()
-	producers := log.Producers()
-	start := log.Start()
-	end := log.End()
-	if err := log.Close(); err != nil && !errors.Is(err, commitlog.ErrCorrupt) {
-		return err
-	}
 	lost := ""
-	if corruption == nil && end < moldau.Offset(part.HighWatermark) {
-		lost = fmt.Sprintf("the committed offsets %d to %d are missing", end, part.HighWatermark-1)
+	if log.corruption == nil && log.end < moldau.Offset(part.HighWatermark) {
+		lost = fmt.Sprintf("the committed offsets %d to %d are missing", log.end, part.HighWatermark-1)
 	}
 	if lost != "" && !r.opt.Recover {
 		return fmt.Errorf("%s: %w", lost, errRecordsLost)
 	}
 	if compacted { // also if it is corrupt: a repair would otherwise truncate it at the first gap
-		if err := fillGaps(r.opt.Env.FS, r.dir.PartitionDir(tp), end); err != nil {
+		if err := fillGaps(r.opt.Env.FS, r.dir.PartitionDir(tp), log.end); err != nil {
 			return err
 		}
 	}
 	found := cluster.BootstrapLog{
 		TopicID:       t.id,
-		RecoveryPoint: end,
-		HighWatermark: min(moldau.Offset(part.HighWatermark), end),
-		Start:         start,
+		RecoveryPoint: log.end,
+		HighWatermark: min(moldau.Offset(part.HighWatermark), log.end),
+		Start:         log.start,
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	report := &r.mu.report
 	report.Partitions++
-	for _, note := range recovery.Notes {
+	for _, note := range log.recovery.Notes {
 		report.Recovered = append(report.Recovered, fmt.Sprintf("%v: %s", tp, note))
 	}
-	if recovery.Reason != "" && corruption == nil {
+	if log.recovery.Reason != "" && log.corruption == nil {
 		report.Recovered = append(report.Recovered, fmt.Sprintf("%v: truncated at offset %d, %d bytes: %s",
-			tp, recovery.TruncatedAt, recovery.TruncatedBytes, recovery.Reason))
+			tp, log.recovery.TruncatedAt, log.recovery.TruncatedBytes, log.recovery.Reason))
 	}
 	if lost != "" {
 		report.Lost = append(report.Lost, fmt.Sprintf("%v: %s", tp, lost))
 	}
-	if corruption != nil {
-		report.Corrupt = append(report.Corrupt, fmt.Sprintf("%v: %v", tp, corruption))
+	if log.corruption != nil {
+		report.Corrupt = append(report.Corrupt, fmt.Sprintf("%v: %v", tp, log.corruption))
 		found.RecoveryPoint = moldau.Offset(part.RecoveryPoint) // the readable log ends before the synced data does
 	}
-	report.Open = append(report.Open, cluster.OpenTransactions(tp, producers)...)
+	report.Open = append(report.Open, cluster.OpenTransactions(tp, log.producers)...)
 	r.mu.logs[tp] = found
 	return nil
 }
