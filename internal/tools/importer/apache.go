@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"path/filepath"
 	"strconv"
@@ -37,6 +36,8 @@ type sourceCluster struct {
 	voters  int                     // size of the controller quorum; 0 if unknown
 	torn    bool                    // the log ended in a torn write
 
+	tornBelowSnapshot bool // the log is unreadable from an offset that the snapshot covers
+
 	tokens  map[string]*schema.DelegationToken // which are not imported
 	pending []schema.Record                    // records of the open metadata transaction; nil if there is none
 }
@@ -50,8 +51,9 @@ func newCluster() *sourceCluster {
 }
 
 // readCluster replays the latest snapshot and the log after it in dir, a __cluster_metadata-0
-// directory. After an unclean shutdown it ignores a torn write at the end of the log. Any other
-// unreadable data is an error, although Apache Kafka's recovery would truncate the log there.
+// directory. After an unclean shutdown it ignores a torn write at the end of the log, and damage in
+// a log that does not go beyond the snapshot. Any other unreadable data is an error, although Apache
+// Kafka's recovery would truncate the log there.
 func readCluster(fsys env.FS, dir string, clean bool) (*sourceCluster, error) {
 	c := newCluster()
 	if err := c.readVoters(fsys, dir); err != nil {
@@ -159,38 +161,26 @@ func (c *sourceCluster) readSegment(fsys env.FS, s commitlog.SegmentFile, mayBeT
 	if !errors.Is(walkErr, commitlog.ErrInvalidBatch) {
 		return walkErr
 	}
-	wasCommitted := next < from // a snapshot has only committed records
-	if mayBeTorn && !wasCommitted {
+	switch {
+	case !mayBeTorn:
+	case next < from:
+		// A node that is only a broker syncs its snapshots but not its appends, so a power loss can
+		// damage any part of the log that the snapshot replaces.
+		end, err := validEnd(f, s)
+		if err != nil {
+			return err
+		}
+		c.tornBelowSnapshot = end <= from
+	default:
 		c.torn, err = isTornWrite(f, s, commitlog.CorruptRange{From: pos, Offset: next})
-		if err != nil || c.torn {
+		if err != nil {
 			return err
 		}
 	}
+	if c.torn || c.tornBelowSnapshot {
+		return nil
+	}
 	return fmt.Errorf("%w: %w", walkErr, errCorruptMetadata)
-}
-
-// isTornWrite reports whether f, the file of the last segment s, ends from the start of r on in zeros
-// or in the prefix of one batch. A batch of full length may have been committed and corrupted later.
-func isTornWrite(f env.File, s commitlog.SegmentFile, r commitlog.CorruptRange) (bool, error) {
-	isTorn, err := new(commitlog.Inspector).IsTornWrite(f, s, r, commitlog.RangeContext{
-		ShutdownKind: commitlog.ShutdownKilled,
-		LastSegment:  true,
-		LastRange:    true,
-	})
-	if err != nil || !isTorn {
-		return false, err
-	}
-	// A complete batch whose length field is too high looks like a prefix, but its CRC matches.
-	const batchBytesMax = 8 << 20 // KRaft's limit
-	size := s.Size - r.From
-	if size < record.HeaderLen || size > batchBytesMax {
-		return true, nil
-	}
-	rest := make(record.Batch, size)
-	if _, err := io.ReadFull(io.NewSectionReader(f, r.From, size), rest); err != nil {
-		return false, err
-	}
-	return !rest.CRCValid(), nil
 }
 
 // readSnapshot applies the records of a snapshot.

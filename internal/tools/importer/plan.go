@@ -308,6 +308,10 @@ func (p *Plan) addWarnings(c *sourceCluster) {
 	if c.torn {
 		warnf("the metadata log ended in a torn write, which this node never acknowledged")
 	}
+	if c.tornBelowSnapshot {
+		warnf("the metadata log is damaged and has no valid batch beyond its snapshot, which is used instead: "+
+			"any changes from offset %d on are missing", c.end)
+	}
 	if c.voters != 1 { // only a sole voter's log is certain to be committed
 		warnf("the metadata comes from a quorum of %s: "+
 			"the last changes before the shutdown may be missing or uncommitted", describeVoters(c.voters))
