@@ -58,7 +58,7 @@ delegation tokens, is listed and skipped.`,
 	cmd.Flags().BoolVar(&o.Link, "link", false,
 		"hard-link sealed segments instead of copying them; requires the same file system")
 	cmd.Flags().BoolVar(&o.Recover, "recover", false,
-		"import after an unclean Kafka shutdown and run log recovery on the copy")
+		"recover the copy after an unclean Kafka shutdown, and accept logs that end below their high watermark")
 	cmd.Flags().BoolVar(&o.Partial, "partial", false, "skip topics whose data in DIR is incomplete instead of failing")
 	return cmd
 }
@@ -104,9 +104,13 @@ func (c *cli) importPlan(cmd *cobra.Command, plan *importer.Plan, o importer.Opt
 	report, err := plan.Run(cmd.Context(), o)
 	status.clear()
 	if err != nil {
+		remedy := "run the command again"
+		if errors.Is(err, importer.ErrRecordsLost) {
+			remedy = "restore the log in the source, or accept the loss with --recover"
+		}
 		return &admin.Error{
 			Message: err.Error(),
-			Hint:    "run the command again: " + o.To + " is marked as incomplete, and the source is unchanged",
+			Hint:    remedy + ": " + o.To + " is marked as incomplete, and the source is unchanged",
 			Err:     err,
 		}
 	}

@@ -89,6 +89,24 @@ func TestImport(t *testing.T) {
 	s.mustRun("", "import", from, "--to", to+"2", "--recover")
 }
 
+func TestImportOfAShortenedLogSuggestsRecover(t *testing.T) {
+	from := copyKafkaLogDir(t)
+	to := filepath.Join(t.TempDir(), "moldau")
+	highWatermarks := filepath.Join(from, "replication-offset-checkpoint")
+	if err := os.WriteFile(highWatermarks, []byte("0\n1\norders 1 99\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s := newShell(t)
+	r := s.run("", "import", from, "--to", to)
+	suggestsRecover := strings.Contains(r.stderr, "--recover") && !strings.Contains(r.stderr, "run the command again")
+	if r.code != exitFailed || !suggestsRecover {
+		t.Errorf("exit code %d, %s", r.code, r.stderr)
+	}
+	if out := s.mustRun("", "import", from, "--to", to, "--recover"); !strings.Contains(out, "lost: orders-1") {
+		t.Errorf("the report lacks the loss:\n%s", out)
+	}
+}
+
 // L-43: serve rejects a directory formatted by Apache Kafka, suggests `moldau import`, and changes
 // neither contents nor modification times.
 func TestServeRejectsKafkaLogDirWithoutModifyingIt(t *testing.T) {

@@ -58,8 +58,8 @@ var (
 	ErrPartial = errors.New("topics would be skipped")
 )
 
-// errRecordsLost means that a log lacks committed records. Options.Recover overrides it.
-var errRecordsLost = errors.New("restore the log in the source, or accept the loss with --recover")
+// ErrRecordsLost means that a log ends below its high watermark. Options.Recover overrides it.
+var ErrRecordsLost = errors.New("the log ends below its high watermark")
 
 // Report is the result of an import.
 type Report struct {
@@ -316,7 +316,7 @@ func (r *importRun) recoverPartition(tp moldau.TopicPartition, t Topic, part Par
 		lost = fmt.Sprintf("the committed offsets %d to %d are missing", log.end, part.HighWatermark-1)
 	}
 	if lost != "" && !r.opt.Recover {
-		return fmt.Errorf("%s: %w", lost, errRecordsLost)
+		return fmt.Errorf("%s: %w", lost, ErrRecordsLost)
 	}
 	if compacted { // also if it is corrupt: a repair would otherwise truncate it at the first gap
 		if err := fillGaps(r.opt.Env.FS, r.dir.PartitionDir(tp), log.end); err != nil {

@@ -160,8 +160,8 @@ func TestShortenedCompactedLogRequiresRecover(t *testing.T) {
 	mustReplace(t, fsys, ordersSegment, whole[:record.Batch(whole).Size()])
 	p := mustPlan(t, fsys, "/kafka")
 	o := options(e, "/moldau")
-	if _, err := p.Run(t.Context(), o); !errors.Is(err, errRecordsLost) {
-		t.Fatalf("got %v, want errRecordsLost", err)
+	if _, err := p.Run(t.Context(), o); !errors.Is(err, ErrRecordsLost) {
+		t.Fatalf("got %v, want ErrRecordsLost", err)
 	}
 	o.Recover = true
 	if report, err := p.Run(t.Context(), o); err != nil || len(report.Lost) != 1 {
