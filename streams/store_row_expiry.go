@@ -17,6 +17,9 @@ const maxRemovalsPerCommit = 20_000
 // clock.Retained, which is that time, or an earlier one while readers of the store are behind it.
 // The store must have an index of its rows by timestamp.
 //
+// Removals that are due may be postponed, by maxRemovalsPerCommit or by the wall clock. They are then
+// the clock's backlog, for which the operator's output watermark waits.
+//
 // Every row has a key in the index whose time is at most the row's timestamp. An update that makes
 // a row younger therefore costs nothing: the row is scheduled again when its old key comes up. An
 // index key is the encoded time (expiryPrefix), followed by the row's serialized key.
@@ -62,8 +65,9 @@ func openRowExpiry[K, V any](
 	if err := e.findNextDue(); err != nil {
 		task.Fail(n.name, err)
 	}
-	if e.nextDue <= clock.Retained() { // the removals were interrupted, or the time to live is shorter now
-		e.resume.Set(0) // a time in the past, so the alarm is due at once
+	if e.nextDue <= e.now() { // the removals were interrupted, or the time to live is shorter now
+		clock.SetBacklog(e.nextDue, true /* awaitsCommit */)
+		e.resumeAtOnce()
 	}
 	return e
 }
@@ -89,10 +93,31 @@ func (e *rowExpiry[K, V]) findNextDue() error {
 	return err
 }
 
+// now returns the time up to which rows are due. Its limit prevents an overflow in removeUntil.
+func (e *rowExpiry[K, V]) now() moldau.Timestamp { return min(e.clock.Retained(), maxEventTime) }
+
+func (e *rowExpiry[K, V]) resumeAtOnce() { e.resume.Set(0) } // a time in the past
+
+func (e *rowExpiry[K, V]) isCommitFull() bool { return e.removals >= maxRemovalsPerCommit }
+
 // removeDue removes the rows whose expiry the clock has reached, the oldest first. It invalidates
 // pointers to cache entries.
 func (e *rowExpiry[K, V]) removeDue() error {
-	now := min(e.clock.Retained(), maxEventTime) // the limit prevents an overflow below
+	now := e.now()
+	if e.nextDue > now {
+		return nil
+	}
+	err := e.removeUntil(now)
+	if e.nextDue > now {
+		e.clock.ClearBacklog()
+	} else {
+		e.clock.SetBacklog(e.nextDue, e.isCommitFull())
+	}
+	return err
+}
+
+// removeUntil removes the rows that have expired by now, unless it has to postpone them.
+func (e *rowExpiry[K, V]) removeUntil(now moldau.Timestamp) error {
 	previous := ""
 	for e.nextDue <= now {
 		// Present is the wall-clock time, or no limit if a test simulates the clock.
@@ -100,9 +125,8 @@ func (e *rowExpiry[K, V]) removeDue() error {
 			e.resume.Set(at)
 			return nil
 		}
-		if e.removals >= maxRemovalsPerCommit {
-			e.cache.store.RequestCommit()
-			e.resume.Set(e.task.Now() + 1)
+		if e.isCommitFull() {
+			e.cache.store.RequestCommit() // Committed resumes the removals
 			return nil
 		}
 		key, ok, err := e.index.popBefore(expiryPrefix(now - e.ttl.length + 1))
@@ -165,6 +189,9 @@ func (e *rowExpiry[K, V]) Save() error {
 }
 
 func (e *rowExpiry[K, V]) Committed() {
+	if e.isCommitFull() {
+		e.resumeAtOnce()
+	}
 	e.removals = 0
 	e.index.Committed()
 }

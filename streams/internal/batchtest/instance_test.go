@@ -155,6 +155,23 @@ func (i *instance) crash(steps int32) {
 	kill()
 }
 
+// crashAfterCommit runs the instance and kills it when it has committed a transaction.
+func (i *instance) crashAfterCommit() {
+	kill := i.kill
+	i.Fail = func(request string, done bool) error {
+		if request != "EndTxn" || !done {
+			return nil
+		}
+		kill()
+		return context.Canceled
+	}
+	if err := i.runner.RunUntilIdle(i.now()); !errors.Is(err, context.Canceled) {
+		i.check(err)
+	}
+	i.Fail = nil
+	kill()
+}
+
 func (i *instance) check(err error) {
 	if err != nil {
 		i.t.Helper()

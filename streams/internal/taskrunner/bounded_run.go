@@ -300,7 +300,9 @@ func (t *Task) finishRun(s *progressSnapshot) error {
 	t.worker.commitAt = time.Time{} // commit at once
 	t.worker.progressed = true
 	t.commitNeeded = true
-	if hasUncommittedChanges { // those must be committed before the next step
+	// Those must be committed before the next step, as must the work that an operator spreads over
+	// several commits.
+	if hasUncommittedChanges || t.hasBacklogAwaitingCommit() {
 		return nil
 	}
 	mayFlush := func(op *OperatorTime) bool {

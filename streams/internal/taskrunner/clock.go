@@ -31,6 +31,7 @@ type Clock struct {
 	readers   *readerTime
 	jump      clockJump    // the last large step, which may explain late records
 	onAdvance func() error // nil if the operator has no time-driven work
+	backlog   backlog      // the time-driven work that the operator has postponed
 	local     bool         // it advances only with the operator's own records
 	// mayGetLoweredTimestamps is set if an upstream processor may set timestamps far behind the
 	// watermark.
@@ -48,6 +49,7 @@ func (t *Task) Clock(node, name string, lag moldau.Timestamp) *Clock {
 		lag:          lag,
 		now:          t.metadataEntry(name),
 		watermark:    watermark{time: moldau.NoTimestamp},
+		backlog:      backlog{from: maxTimestamp},
 	}
 	c.mayGetLoweredTimestamps = len(c.Processors) > 0 // the user's processors upstream
 	_, hasHigh := t.metadata[c.highEntry]
@@ -169,9 +171,9 @@ func (c *Clock) followsRecords() bool {
 // it holds.
 func (c *Clock) outputWatermark() moldau.Timestamp {
 	if *c.high == moldau.NoTimestamp && c.followsRecords() {
-		return maxTimestamp
+		return c.backlog.from
 	}
-	return *c.now + c.lag - c.MaxDelay // MaxDelay is how far its output may trail its input
+	return min(*c.now+c.lag-c.MaxDelay, c.backlog.from) // MaxDelay is how far its output may trail its input
 }
 
 // advanceClocks moves the clocks to their watermarks, upstream first. s has what all tasks of the
