@@ -1,6 +1,7 @@
 package streams
 
 import (
+	"errors"
 	"math"
 
 	"github.com/moldau/moldau"
@@ -20,7 +21,7 @@ const maxRemovalsPerCommit = 20_000
 // Removals that are due may be postponed, by maxRemovalsPerCommit or by the wall clock. They are then
 // the clock's backlog, for which the operator's output watermark waits.
 //
-// Every row has a key in the index whose time is at most the row's timestamp. An update that makes
+// Every dated row has a key in the index whose time is at most its timestamp. An update that makes
 // a row younger therefore costs nothing: the row is scheduled again when its old key comes up. An
 // index key is the encoded time (expiryPrefix), followed by the row's serialized key.
 type rowExpiry[K, V any] struct {
@@ -32,6 +33,7 @@ type rowExpiry[K, V any] struct {
 	remove    func(*cacheEntry[K, V])
 	deletions *rowDeletions     // tells readers how far rows are deleted, so that they can count late reads
 	nextDue   moldau.Timestamp  // no row expires earlier
+	undated   map[string]bool   // the serialized keys of the rows that may be undated; nil if there are none
 	removals  int               // attempted since the last commit
 	resume    *taskrunner.Alarm // a wall-clock timer that continues postponed removals
 }
@@ -62,7 +64,7 @@ func openRowExpiry[K, V any](
 	e.deletions.record(min(clock.Retained(), task.Present()))
 	e.resume = task.NewAlarm(n.name, true /* wallClock */, func(moldau.Timestamp) error { return e.removeDue() })
 	task.RegisterCache(n.index, cache.store, e)
-	if err := e.findNextDue(); err != nil {
+	if err := errors.Join(e.findNextDue(), e.findUndatedRows()); err != nil {
 		task.Fail(n.name, err)
 	}
 	if e.nextDue <= e.now() { // the removals were interrupted, or the time to live is shorter now
@@ -74,14 +76,17 @@ func openRowExpiry[K, V any](
 
 // beforeWrite must be called before entry gets a value with the timestamp ts.
 func (e *rowExpiry[K, V]) beforeWrite(entry *cacheEntry[K, V], ts moldau.Timestamp) {
-	if !entry.present || ts < entry.time {
+	isScheduled := entry.present && entry.time >= 0
+	if ts < 0 {
+		e.trackUndated(entry.rawKey)
+	} else if !isScheduled || ts < entry.time {
 		e.schedule(entry.rawKey, ts)
 	}
 }
 
 func (e *rowExpiry[K, V]) schedule(rawKey string, ts moldau.Timestamp) {
 	e.index.add(expiryPrefix(ts) + rawKey)
-	e.nextDue = min(e.nextDue, e.ttl.expiryOf(max(ts, 0)))
+	e.nextDue = min(e.nextDue, e.ttl.expiryOf(ts))
 }
 
 func (e *rowExpiry[K, V]) findNextDue() error {
@@ -133,7 +138,7 @@ func (e *rowExpiry[K, V]) removeUntil(now moldau.Timestamp) error {
 		if ok && key != previous { // the index may have a key twice
 			previous = key
 			e.removals++
-			err = e.removeOrPostpone(key, now)
+			err = e.removeOrPostpone(key)
 		}
 		if err == nil {
 			err = e.findNextDue()
@@ -162,15 +167,12 @@ func (e *rowExpiry[K, V]) earliestRemoval() moldau.Timestamp {
 }
 
 // removeOrPostpone handles a key of the index that is due.
-func (e *rowExpiry[K, V]) removeOrPostpone(key string, now moldau.Timestamp) error {
+func (e *rowExpiry[K, V]) removeOrPostpone(key string) error {
 	entry, err := e.cache.lookupBytes([]byte(key[expiryTimeBytes:]))
 	switch {
 	case err != nil:
 	case !entry.present: // it was deleted already
-	case entry.time < 0: // written before there was an event time, so its life starts now
-		e.cache.markDirty(entry)
-		entry.time = now
-		e.schedule(entry.rawKey, now)
+	case entry.time < 0: // dateRows is going to schedule it
 	case entry.time > expiryTime(key): // it was updated since it was scheduled
 		e.schedule(entry.rawKey, entry.time)
 	default:
@@ -184,7 +186,9 @@ func (e *rowExpiry[K, V]) removeOrPostpone(key string, now moldau.Timestamp) err
 func (e *rowExpiry[K, V]) Emit() {}
 
 func (e *rowExpiry[K, V]) Save() error {
-	e.index.Save()
+	if e.undated == nil { // otherwise findUndatedRows needs the first keys of the index after a restart
+		e.index.Save()
+	}
 	return nil
 }
 

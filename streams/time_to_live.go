@@ -60,7 +60,7 @@ func (t timeToLive) expiryOf(rowTime moldau.Timestamp) moldau.Timestamp {
 }
 
 // hasExpired reports whether a reader at time now must ignore a row. A row that a processor wrote
-// before there was any event time has no age yet.
+// before there was any event time has no age until the next record; see rowExpiry.dateRows.
 func (t timeToLive) hasExpired(rowTime, now moldau.Timestamp) bool {
 	return t.length > 0 && rowTime >= 0 && t.expiryOf(rowTime) <= now
 }
@@ -172,7 +172,7 @@ func (c *ProcessorContext[K, V]) writeTime() moldau.Timestamp {
 	}
 	streamTime := c.task.StreamTimeOf(c.node.name)
 	if c.timestamp == 0 { // no timer is being processed either, as in Init
-		return streamTime
+		return max(streamTime, c.clock.Now()) // a task that is opening has not restored its stream time yet
 	}
 	return min(c.timestamp, streamTime)
 }

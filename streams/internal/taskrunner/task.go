@@ -66,6 +66,8 @@ type Task struct {
 	timers []*Timer // periodic
 	alarms []*Alarm // one-shot
 
+	recordWaiters []recordWaiter // usually none
+
 	// In is the input of the current record. It is nil outside record processing, for example
 	// during a commit.
 	In *Input
@@ -281,6 +283,11 @@ func (t *Task) advanceToRecord(in *Input) error {
 	t.startStep()
 	for _, d := range in.fedDetours {
 		d.feederTime = in.Time // the time for what caches later send through this detour
+	}
+	if len(t.recordWaiters) > 0 {
+		if err := t.notifyRecordWaiters(in); err != nil {
+			return err
+		}
 	}
 	// Watermarks start at the input topics, so only their records move a source's time.
 	if !in.source.Internal {
