@@ -98,7 +98,8 @@ func Partitions(n int) interface {
 }
 
 // FromLatest starts a source at the end of its topic, instead of the beginning, if the application
-// has no committed offset for it.
+// has no committed offset for it. Partitions that are added after the first start, and topics that
+// are then created and match a pattern, are read from the beginning.
 func FromLatest() interface {
 	SourceOption
 	TableSourceOption

@@ -9,8 +9,9 @@ import (
 
 // committedState is the state that the previous owners of some tasks committed to the cluster.
 type committedState struct {
-	offsets    map[moldau.TopicPartition]cluster.Offset // of the inputs
-	changelogs partitionBounds
+	offsets     map[moldau.TopicPartition]cluster.Offset // of the inputs
+	changelogs  partitionBounds
+	firstStarts map[string]firstStart // of the sources with Source.Latest
 }
 
 // fetchCommittedState fetches the input offsets and changelog bounds of tasks. It batches the
@@ -36,6 +37,10 @@ func (i *Instance) fetchCommittedState(ctx context.Context, tasks []TaskID) (com
 	result := committedState{offsets: make(map[moldau.TopicPartition]cluster.Offset)}
 	for _, o := range offsets {
 		result.offsets[o.TopicPartition] = o
+	}
+	result.firstStarts, err = i.fetchFirstStarts(ctx)
+	if err != nil {
+		return committedState{}, err
 	}
 	result.changelogs, err = i.fetchBounds(ctx, i.changelogs(tasks))
 	return result, err

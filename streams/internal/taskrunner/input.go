@@ -11,7 +11,8 @@ import (
 // inputPartition is a partition that a task reads. Values for the offset metadata have the type
 // Timestamp, whatever they mean.
 type inputPartition struct {
-	source     Source // source.Flow identifies it, and says how its records are ordered with others
+	source     Source     // source.Flow identifies it, and says how its records are ordered with others
+	firstStart firstStart // only if source.Latest is set
 	queue      *queue
 	newHandler func(topic string) SourceHandler
 	prefetch   func(keys [][]byte) error // loads the state of a batch's keys; may be nil

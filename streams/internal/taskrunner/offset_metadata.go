@@ -101,6 +101,9 @@ func maxPartitionBytes(source Source, lanes int) int {
 	// maxUpstreamSinkBytes that identify the writer. Without such writers, two entries about
 	// timestamps that leap ahead may use this room.
 	n += idlenessEntries * entryBytes(emptySinceEntry)
+	if source.Latest {
+		n += entryBytes(firstStartEntry)
+	}
 	return n + maxCommittedProducers*(entryBytes(producerEntryPrefix)+maxUpstreamSinkBytes)
 }
 
@@ -230,6 +233,9 @@ func (p *inputPartition) prepareMetadata(ofTask map[string]*moldau.Timestamp, op
 	all[dependentSinksEntry] = p.dependentSinks
 	for name, at := range ofTask {
 		all[name] = *at
+	}
+	if p.source.Latest {
+		all[firstStartEntry] = p.firstStart.encode()
 	}
 	if p.source.Internal {
 		p.addLaneEntries(all) // the read positions, if they are too many for inputProgress.lanes

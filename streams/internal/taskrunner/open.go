@@ -101,18 +101,18 @@ func (t *Task) close() error {
 
 // seek positions an input at its committed offset and restores its times from the metadata. Without
 // such an offset, the source decides between the start and the end of the partition. A partition
-// that was added while the instance was running is always read from its start, because all its
-// records are new.
+// that was added after the application's first start is always read from its start, because all
+// its records are new.
 func (t *Task) seek(p *inputPartition, bounds cluster.Bounds) {
 	i := t.worker.instance
 	from := cluster.At(p.queue.TopicPartition, bounds.LogStart)
-	if p.source.Latest && !i.wasAddedSinceStart(p.queue.TopicPartition) {
+	p.firstStart = t.firstStarts[p.source.Topic]
+	if p.source.Latest && !t.wasAddedAfterFirstStart(p) {
 		from.Offset = bounds.LastStable
 	}
 	p.time = moldau.NoTimestamp
 	p.committedProgress = noProgress()
 	p.watermark = moldau.NoTimestamp
-	lacksOffset := true
 	var committed entries
 	for _, o := range t.committed {
 		if o.TopicPartition == p.queue.TopicPartition && o.Offset >= 0 {
@@ -121,7 +121,6 @@ func (t *Task) seek(p *inputPartition, bounds cluster.Bounds) {
 			p.time = decoded.time
 			p.committedProgress = decoded.progress
 			committed = decoded.entries
-			lacksOffset = false
 		}
 	}
 	// Each commit includes these two for downstream applications, which read this group's offsets
@@ -130,8 +129,9 @@ func (t *Task) seek(p *inputPartition, bounds cluster.Bounds) {
 	p.topologyVersion = topologyVersionOf(committed)
 	p.dependentSinks = i.plan.dependentSinksOf(p.source.Flow)
 	// Commit a "latest" start position at once, because the task's next owner would see a different
-	// log end.
-	t.commitNeeded = t.commitNeeded || (lacksOffset && p.source.Latest)
+	// log end. An offset that lacks the current firstStart is committed again.
+	lacksFirstStart := committed.get(firstStartEntry) != p.firstStart.encode()
+	t.commitNeeded = t.commitNeeded || (p.source.Latest && lacksFirstStart)
 	p.position = from.Offset
 	p.epoch = from.Epoch
 	// recent normally has the timestamps of the last two records. They start at floor, the time

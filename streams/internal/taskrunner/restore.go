@@ -200,6 +200,7 @@ func (w *Worker) restoreTask(
 		worker:        w,
 		sub:           &w.instance.plan.Subs[id.Sub],
 		StreamTime:    moldau.NoTimestamp,
+		firstStarts:   prior.firstStarts,
 		singletons:    make(map[any]any),                  // what operators create once per task
 		metadata:      make(map[string]*moldau.Timestamp), // the named values (entries) in the offset metadata
 		unusedEntries: make(map[string]bool),              // those for which no operator has asked yet
