@@ -88,6 +88,8 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 		// The sub-topology of a global table gets no sources, and so no tasks.
 		sub := taskrunner.Subtopology{RepartitionSinks: make(map[string]*taskrunner.Flow)}
 		graph.describeTime(&sub, nodes) // fills in how the clock of each operator advances
+		hasStore := func(n *node) bool { return !n.global && len(n.stores) > 0 }
+		sourcesOfStores := upstreamSourcesInTask(filterNodes(nodes, hasStore)...)
 		var sources []*sourceSettings
 		for _, n := range nodes {
 			if n.global {
@@ -107,6 +109,7 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 					Internal:        n.hasInternalTopic,
 					Partitions:      n.partitions,
 					Latest:          n.sourceSettings.latest,
+					ReachesStore:    slices.Contains(sourcesOfStores, n),
 					Flow:            graph.flows[n],
 					Lossless:        n.sourceSettings.mustNotLoseRecords,
 					UserHeaders:     n.sourceSettings.userHeaders, // removes the headers that operators add

@@ -1,6 +1,7 @@
 package batchtest
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -8,6 +9,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/offsetmeta"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/internal/cluster"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
 
@@ -92,4 +94,58 @@ func TestFromLatestReadsTopicsCreatedWhileStopped(t *testing.T) {
 	r.deploy(forward("in.*|other")) // this topic is not new
 	r.settle()
 	r.expectForwarded("a b")
+}
+
+// expectRefusal restarts the first instance, which must fail with an error that contains want.
+func (r textRun) expectRefusal(want string) {
+	r.t.Helper()
+	i := r.instances[0]
+	i.kill()
+	runner := taskrunner.New(i, i.plan, i.config)
+	err := runner.StartManual(r.t.Context())
+	if err == nil {
+		err = runner.RunUntilIdle(i.now())
+	}
+	if !strings.Contains(fmt.Sprint(err), want) {
+		r.t.Errorf("the error is %v, want %q", err, want)
+	}
+}
+
+// expectRestart restarts the instances, which must not fail.
+func (r textRun) expectRestart() {
+	for _, i := range r.instances {
+		i.kill()
+		i.restart()
+	}
+	r.settle()
+}
+
+// No changelog has a partition count that reveals these cases.
+func TestInputOfAStoreGrowsWhileStopped(t *testing.T) {
+	t.Parallel()
+	for name, options := range map[string][]streams.AggregateOption{
+		"beside a wider topic": nil,
+		"without a changelog":  {streams.WithLoggingDisabled()},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := streams.NewBuilder()
+			in := textSource(b, "in")
+			in.GroupByKey().Count(options...)
+			in.Merge(textSource(b, "wide")).Merge(textSource(b, "other")).To("out")
+			r := newTextRun(t, 1)
+			r.createTopic("wide", 3)
+			r.start(1, build(t, b).Plan(), textConfig())
+			r.put("in", 0, minute(0), "a")
+			r.settle()
+
+			r.cluster.Grow("other", 1) // its records reach no store
+			r.expectRestart()
+			for n := 1; n <= 2; n++ {
+				r.cluster.Grow("in", 1)
+				r.expectRefusal(fmt.Sprintf("topic in has grown from %d to %d partitions", n, n+1))
+				r.accept()
+				r.expectRestart()
+			}
+		})
+	}
 }

@@ -50,6 +50,8 @@ type taskCheckpoint struct {
 	isFirst    bool           // an input was opened without a checkpoint
 	fitting    map[*Store]int // how many of each store's entries fit into the metadata
 	names      []string       // of those entries in Task.metadata
+	// partitionCounts has the value of partitionCountEntry for each input topic that gets one.
+	partitionCounts map[string]int32
 	// uncommitted has the partition counts of the topics that have no topic entry yet.
 	uncommitted map[string]int32
 }
@@ -247,6 +249,10 @@ func (t *Task) checkpointInput(in *inputPartition) {
 		*t.metadataEntry(offsetEntry) = moldau.Timestamp(in.position)
 		*t.metadataEntry(topicIDEntry) = hashTopicID(in.queue.topicID())
 		*t.metadataEntry(initialEndEntry) = moldau.Timestamp(in.queue.guard.initialEnd)
+	}
+	delete(t.metadata, partitionCountEntry)
+	if count, ok := t.checkpoint.partitionCounts[in.queue.Topic]; ok {
+		*t.metadataEntry(partitionCountEntry) = moldau.Timestamp(count)
 	}
 }
 

@@ -68,6 +68,9 @@ func (i *Instance) prepareTopics(ctx context.Context) error {
 	if err := i.createChangelogs(ctx); err != nil {
 		return err
 	}
+	if err := i.checkStorePartitioning(ctx); err != nil {
+		return err
+	}
 	if err := i.updateTopicConfigs(ctx); err != nil {
 		return err
 	}

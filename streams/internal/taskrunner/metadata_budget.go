@@ -195,6 +195,7 @@ func (t *Task) chooseMetadataEntries() (err error) {
 	omittedStores := t.fitStoreEntries()
 	omitted = slices.Concat(omitted, omittedNames, omittedStores)
 	t.fitOptionalStoreEntries()
+	t.fitPartitionCounts()
 	t.addGlobalTopicEntries()
 	t.fitTopicEntries()
 	t.fitWatermarkEntries()

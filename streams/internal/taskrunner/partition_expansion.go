@@ -1,6 +1,7 @@
 package taskrunner
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,11 +10,13 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/streams/internal/cluster"
+	"github.com/moldau/moldau/streams/internal/store"
 )
 
 // Partitions may be added to an input topic at run time. A stateless sub-topology gets new tasks
 // for them. A stateful one ignores them and logs a warning, because the keys that now hash to the
-// new partitions have their state in other tasks.
+// new partitions have their state in other tasks. An instance that starts later refuses to run.
 //
 // Partitions that are added to an output topic are used at once, as other producers use them. The
 // exception is an output that is also such an ignored input, because its records would not be read.
@@ -147,6 +150,69 @@ func (i *Instance) recordExpansion(topic string, known, n int32) {
 	i.outputGrowths.Add(1) // tells the workers, which may also write to the topic
 	if first, ok := i.mu.added[topic]; !ok || known < first {
 		i.mu.added[topic] = known
+	}
+}
+
+// partitionCountEntry is part of the checkpoint of an input that partitions a store. It has the
+// partition count of the input's topic.
+const partitionCountEntry = store.EntryPrefix + "n"
+
+// partitionsStore reports whether adding partitions to the source's topics separates keys from their
+// state. A repartition topic keeps its count.
+func (s Source) partitionsStore() bool { return s.ReachesStore && !s.Internal }
+
+// checkStorePartitioning returns an error if a topic that partitions a store has grown since its
+// offsets were committed. The partition count of a changelog does not always reveal that: a store
+// may have none, or a wider topic may determine the number of tasks.
+func (i *Instance) checkStorePartitioning(ctx context.Context) error {
+	var topics []string
+	for _, sub := range i.plan.Subs {
+		for _, source := range sub.Sources {
+			if source.partitionsStore() {
+				topics = append(topics, i.topicsOf(source)...)
+			}
+		}
+	}
+	if len(topics) == 0 {
+		return nil
+	}
+	var offsets []cluster.Offset
+	err := i.retry(ctx, func() (err error) {
+		offsets, err = i.cluster.AllOffsets(ctx, i.config.Application)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	for _, o := range offsets {
+		if !slices.Contains(topics, o.Topic) {
+			continue
+		}
+		found, _ := checkpointEntries(o)
+		// Earlier versions have committed only the topic entry.
+		before := int32(cmp.Or(found[partitionCountEntry], found[topicEntry(o.Topic)]))
+		now, _ := i.cachedPartitionCount(o.Topic)
+		if before > 0 && now > before {
+			return store.Mismatch(i.config.Application, "the state does not match the input: topic %s has grown "+
+				"from %d to %d partitions, so keys no longer reach the tasks that have their state",
+				o.Topic, before, now)
+		}
+	}
+	return nil
+}
+
+// fitPartitionCounts chooses the inputs whose offsets get a partitionCountEntry, and requests a
+// commit if one lacks it.
+func (t *Task) fitPartitionCounts() {
+	t.checkpoint.partitionCounts = make(map[string]int32)
+	for _, in := range t.inputs {
+		if in.source.partitionsStore() && t.budget.reserveOptional(partitionCountEntry) {
+			t.checkpoint.partitionCounts[in.queue.Topic] = t.InputPartitions(in.queue.Topic)
+		}
+	}
+	for _, o := range decodeOffsets(t.committed) {
+		count := t.checkpoint.partitionCounts[o.Topic]
+		t.commitNeeded = t.commitNeeded || int32(o.entries[partitionCountEntry]) != count
 	}
 }
 

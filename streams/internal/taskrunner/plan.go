@@ -119,6 +119,9 @@ type Source struct {
 	Pattern *regexp.Regexp
 	// Latest starts at the end of a partition that has no committed offset.
 	Latest bool
+	// ReachesStore is set if the records reach a store of the same task, which is therefore
+	// partitioned like the topic.
+	ReachesStore bool
 	// Internal marks a repartition topic, which the application creates with its ID as a prefix.
 	// Partitions is its partition count; 0 means the largest count upstream (ST-92).
 	Internal   bool
