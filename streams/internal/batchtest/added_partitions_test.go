@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/moldau/moldau/internal/proto/offsetmeta"
 	"github.com/moldau/moldau/streams"
@@ -146,6 +147,26 @@ func TestInputOfAStoreGrowsWhileStopped(t *testing.T) {
 				r.accept()
 				r.expectRestart()
 			}
+		})
+	}
+}
+
+func TestToolSetsOffsetOfInputAddedAtRunTime(t *testing.T) {
+	t.Parallel()
+	for added, add := range map[string]func(textRun){
+		"in-1":     func(r textRun) { r.cluster.Grow("in", 1) },
+		"in-new-0": func(r textRun) { r.createTopic("in-new", 1) },
+	} {
+		t.Run(added, func(t *testing.T) {
+			r := startPatternRun(t, byValue, 0)
+			add(r)
+			r.advance(time.Minute)
+			r.cluster.EditOffsets(application, func(o *cluster.Offset) {
+				if o.TopicPartition.String() == added {
+					o.Metadata = ""
+				}
+			})
+			r.expectRefusal("a tool has set the offset of " + added)
 		})
 	}
 }

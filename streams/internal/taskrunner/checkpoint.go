@@ -52,8 +52,9 @@ type taskCheckpoint struct {
 	names      []string       // of those entries in Task.metadata
 	// partitionCounts has the value of partitionCountEntry for each input topic that gets one.
 	partitionCounts map[string]int32
-	// uncommitted has the partition counts of the topics that have no topic entry yet.
+	// uncommitted has the partition counts of the topics that have no current topic entry yet.
 	uncommitted map[string]int32
+	growths     int64 // the value of Instance.outputGrowths that uncommitted reflects
 }
 
 func (s *Subtopology) hasChangelog() bool {
@@ -178,6 +179,7 @@ func (t *Task) fitOptionalStoreEntries() {
 
 // fitTopicEntries chooses the topics whose entries recordCommittedTopics adds later.
 func (t *Task) fitTopicEntries() {
+	t.checkpoint.growths = t.worker.instance.outputGrowths.Load()
 	if t.ID.Partition != 0 || !t.sub.hasChangelog() {
 		return
 	}
@@ -264,8 +266,14 @@ func (q *queue) topicID() ident.TopicID {
 
 // recordCommittedTopics adds the topic entry of each topic whose partitions have now all been
 // committed by tasks. Each task commits as soon as it is open, so this sends requests only for a
-// short time.
+// short time after a start, and after a topic has grown or is new to a pattern.
 func (w *Worker) recordCommittedTopics() {
+	growths := w.instance.outputGrowths.Load()
+	for _, t := range w.tasks {
+		if t.checkpoint.growths != growths { // a task stays open if only upstream tasks gain inputs
+			t.fitTopicEntries()
+		}
+	}
 	if !slices.ContainsFunc(w.tasks, func(t *Task) bool { return len(t.checkpoint.uncommitted) > 0 }) {
 		return
 	}

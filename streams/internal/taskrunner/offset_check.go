@@ -35,8 +35,7 @@ func (i *Instance) checkOffsets(ctx context.Context) error {
 		return err
 	}
 	own := make(map[moldau.TopicPartition]bool) // for each partition with an offset, whether a task has set it
-	// All values in the offset metadata have the type Timestamp, whatever they mean.
-	allEntries := make(map[string]moldau.Timestamp)
+	var checkpoints []entries
 	for _, o := range offsets {
 		feedsState := partitionCounts[o.Topic] > 0
 		if o.Offset < 0 || !feedsState {
@@ -52,13 +51,16 @@ func (i *Instance) checkOffsets(ctx context.Context) error {
 				"of %v was moved from %d to %d", o.TopicPartition, checkpointed, o.Offset)
 		}
 		own[o.TopicPartition] = isOwn
-		// Tasks may disagree on the partition count of a topic that has grown. Either count was
-		// true when it was committed, and the lower one only leaves the new partitions unchecked.
-		maps.Copy(allEntries, found)
+		checkpoints = append(checkpoints, found)
 	}
 	for _, topic := range slices.Sorted(maps.Keys(partitionCounts)) {
-		// These partitions are known to have had an own offset.
-		committedPartitions := int32(allEntries[topicEntry(topic)])
+		// These partitions are known to have had an own offset. Tasks may disagree on the count of a
+		// topic that has grown, and each count was true when it was committed.
+		name := topicEntry(topic)
+		var committedPartitions int32
+		for _, found := range checkpoints {
+			committedPartitions = max(committedPartitions, int32(found[name]))
+		}
 		for n := range committedPartitions {
 			p := moldau.TopicPartition{Topic: topic, Partition: n}
 			isOwn, exists := own[p]

@@ -137,8 +137,10 @@ func (i *Instance) adoptTopic(name string, n int32) bool {
 		return false
 	}
 	i.log("reading a new topic that matches a pattern", nil, "topic", name)
+	// The topic needs its count before the pattern reads it. The workers must look again after that.
 	i.recordExpansion(name, 0 /* known */, n)
 	i.setPattern(name, p)
+	i.outputGrowths.Add(1)
 	return true
 }
 
