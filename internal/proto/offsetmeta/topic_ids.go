@@ -20,6 +20,10 @@ const (
 	ChangelogTopicPrefix = CheckpointPrefix + "@"
 	// GlobalTopicPrefix starts the name of the entry that holds HashInputTopic of a global table's topic.
 	GlobalTopicPrefix = CheckpointPrefix + "g"
+	// CommittedTopicPrefix starts the name of an entry which says that tasks have committed all
+	// partitions of a topic. The lower 32 bits of the value hold their number. The upper ones hold
+	// HashInputTopic if a pattern matches the topic, and otherwise 0.
+	CommittedTopicPrefix = CheckpointPrefix + ">"
 )
 
 // HashInputTopic returns 0 only for the zero ID, which is unknown.
@@ -101,6 +105,9 @@ func (t Translation) translate(name string, value uint64) uint64 {
 	isInput := name == InputTopicEntry || strings.HasPrefix(name, GlobalTopicPrefix)
 	if hash, ok := t.inputs[int64(value)]; ok && isInput {
 		return uint64(hash)
+	}
+	if hash, ok := t.inputs[int64(value>>32)]; ok && strings.HasPrefix(name, CommittedTopicPrefix) {
+		return uint64(hash)<<32 | value&math.MaxUint32
 	}
 	if hash, ok := t.changelogs[uint32(value)]; ok && strings.HasPrefix(name, ChangelogTopicPrefix) {
 		return value&^math.MaxUint32 | uint64(hash)

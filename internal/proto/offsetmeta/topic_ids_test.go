@@ -19,6 +19,7 @@ func checkpointOf(input, changelog ident.TopicID) string {
 	add(CheckpointPrefix+"o", uint64(HashInputTopic(ident.TopicID{1}))) // an offset that looks like a hash
 	add(InputTopicEntry, uint64(HashInputTopic(input)))
 	add(GlobalTopicPrefix+"0badcafe", uint64(HashInputTopic(input)))
+	add(CommittedTopicPrefix+"0badcafe", uint64(HashInputTopic(input))<<32|4)
 	add(ChangelogTopicPrefix+"0badcafe", generation|uint64(HashChangelogTopic(changelog)))
 	return base64.StdEncoding.EncodeToString(append(b, "\xff\xff\xff\xffother data"...))
 }

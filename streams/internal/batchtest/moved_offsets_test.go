@@ -120,3 +120,46 @@ func TestEachSeekMustBeAccepted(t *testing.T) {
 		}
 	})
 }
+
+func (r textRun) deleteOffsets(topic string) {
+	r.cluster.EditOffsets(application, func(o *cluster.Offset) {
+		if o.Topic == topic {
+			o.Offset = -1
+		}
+	})
+}
+
+// startTwoTopicRun counts a record of each of two topics that match a pattern.
+func startTwoTopicRun(t *testing.T, group func(textStream) streams.GroupedStream[string, string]) textRun {
+	r := startPatternRun(t, group, 0)
+	r.createTopic("in-new", 1)
+	r.put("in", 0, minute(0), "a")
+	r.put("in-new", 0, minute(0), "a")
+	r.expectRestart()
+	return r
+}
+
+func TestOffsetsOfAPatternTopicAreDeleted(t *testing.T) {
+	t.Parallel()
+	for _, group := range []func(textStream) streams.GroupedStream[string, string]{byKey, byValue} {
+		r := startTwoTopicRun(t, group)
+		r.accept() // the check applies again after the next commits
+		r.expectRestart()
+		r.deleteOffsets("in-new")
+		r.expectRefusal("no committed offsets for in-new-0")
+	}
+}
+
+// Brokers delete the offsets of a topic together with it.
+func TestPatternTopicIsRecreated(t *testing.T) {
+	t.Parallel()
+	for _, group := range []func(textStream) streams.GroupedStream[string, string]{byKey, byValue} {
+		r := startTwoTopicRun(t, group)
+		r.cluster.DeleteTopic("in-new")
+		r.deleteOffsets("in-new")
+		r.createTopic("in-new", 1)
+		r.put("in-new", 0, minute(0), "a")
+		r.runBounded(false)
+		r.expectCounted(3)
+	}
+}

@@ -29,10 +29,24 @@ const (
 	initialEndEntry = store.EntryPrefix + "i"
 	// topicEntryPrefix starts a topic entry, and is followed by a hash of the name of a topic that
 	// feeds state. The entry says that tasks have committed all partitions of that topic, and its
-	// value is their number. Task 0 of each stateful sub-topology commits the entries of all such
+	// value is a committedTopic. Task 0 of each stateful sub-topology commits the entries of all such
 	// topics, so they survive if a tool resets the offsets of one.
-	topicEntryPrefix = store.EntryPrefix + ">"
+	topicEntryPrefix = offsetmeta.CommittedTopicPrefix
 )
+
+// committedTopic is the value of a topic entry. Earlier versions read and write only the partitions.
+type committedTopic struct {
+	partitions int32
+	id         uint32 // from hashTopicID; 0 if it is unknown, or if no pattern matches the topic
+}
+
+func (c committedTopic) encode() moldau.Timestamp {
+	return moldau.Timestamp(c.id)<<32 | moldau.Timestamp(c.partitions)
+}
+
+func decodeCommittedTopic(value moldau.Timestamp) committedTopic {
+	return committedTopic{partitions: int32(value), id: uint32(value >> 32)}
+}
 
 func topicEntry(topic string) string {
 	return fmt.Sprintf("%s%08x", topicEntryPrefix, crc32.ChecksumIEEE([]byte(topic)))
@@ -283,25 +297,48 @@ func (w *Worker) recordCommittedTopics() {
 	if err != nil {
 		return // the next commit tries again
 	}
-	own := make(map[moldau.TopicPartition]bool)
+	own := make(map[moldau.TopicPartition]entries)
 	for _, o := range offsets {
-		_, own[o.TopicPartition] = checkpointEntries(o)
+		if found, isOwn := checkpointEntries(o); isOwn {
+			own[o.TopicPartition] = found
+		}
 	}
 	for _, t := range w.tasks {
 		for topic, count := range t.checkpoint.uncommitted {
-			committed := int32(0)
-			for committed < count && own[moldau.TopicPartition{Topic: topic, Partition: committed}] {
-				committed++
-			}
-			if committed < count {
+			committed, isComplete := w.instance.findCommittedTopic(topic, count, own)
+			if !isComplete {
 				continue
 			}
 			delete(t.checkpoint.uncommitted, topic)
 			name := topicEntry(topic)
-			*t.metadataEntry(name) = moldau.Timestamp(count)
-			t.commitNeeded = t.commitNeeded || !t.hadEntry(name, moldau.Timestamp(count))
+			*t.metadataEntry(name) = committed.encode()
+			t.commitNeeded = t.commitNeeded || !t.hadEntry(name, committed.encode())
 		}
 	}
+}
+
+// findCommittedTopic returns the value of a topic entry, given the checkpoints of the own offsets.
+// It takes the ID from those, because the topic may have been recreated since they were fetched.
+func (i *Instance) findCommittedTopic(
+	topic string, partitions int32, own map[moldau.TopicPartition]entries,
+) (_ committedTopic, isComplete bool) {
+	committed := committedTopic{partitions: partitions}
+	needsID := i.isMatchedByPattern(topic)
+	for n := range partitions {
+		found, isOwn := own[moldau.TopicPartition{Topic: topic, Partition: n}]
+		if !isOwn {
+			return committedTopic{}, false
+		}
+		if !needsID {
+			continue
+		}
+		id, hasID := found[topicIDEntry] // an accepted offset has none until its task commits
+		if !hasID || (n > 0 && uint32(id) != committed.id) {
+			return committedTopic{}, false
+		}
+		committed.id = uint32(id)
+	}
+	return committed, true
 }
 
 // hadEntry reports whether the task has started from a checkpoint with that entry.

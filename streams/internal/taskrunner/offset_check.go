@@ -54,23 +54,70 @@ func (i *Instance) checkOffsets(ctx context.Context) error {
 		checkpoints = append(checkpoints, found)
 	}
 	for _, topic := range slices.Sorted(maps.Keys(partitionCounts)) {
-		// These partitions are known to have had an own offset. Tasks may disagree on the count of a
-		// topic that has grown, and each count was true when it was committed.
+		// Tasks may disagree on a topic that has grown or was recreated. Each entry was true when it
+		// was committed.
 		name := topicEntry(topic)
-		var committedPartitions int32
+		var values []moldau.Timestamp
 		for _, found := range checkpoints {
-			committedPartitions = max(committedPartitions, int32(found[name]))
+			values = append(values, found[name])
 		}
-		for n := range committedPartitions {
-			p := moldau.TopicPartition{Topic: topic, Partition: n}
-			isOwn, exists := own[p]
-			mayBeNew := !exists && i.isMatchedByPattern(topic) // such topics come and go
-			if !isOwn && !mayBeNew {
-				return i.foreignOffsetError(p, exists)
+		slices.Sort(values)
+		for _, value := range slices.Compact(values) {
+			if err := i.checkTopicOffsets(ctx, topic, decodeCommittedTopic(value), own); err != nil {
+				return err
 			}
 		}
 	}
 	return i.checkChangelogsHaveOffsets(ctx, own)
+}
+
+// checkTopicOffsets returns an error if a partition that has had an own offset no longer has one.
+func (i *Instance) checkTopicOffsets(
+	ctx context.Context, topic string, committed committedTopic, own map[moldau.TopicPartition]bool,
+) error {
+	var missing []moldau.TopicPartition
+	for n := range committed.partitions {
+		p := moldau.TopicPartition{Topic: topic, Partition: n}
+		isOwn, exists := own[p]
+		if !exists {
+			missing = append(missing, p)
+		} else if !isOwn {
+			return i.foreignOffsetError(p, true /* exists */)
+		}
+	}
+	if len(missing) == 0 {
+		return nil
+	}
+	// The topics of a pattern come and go, and brokers delete the offsets together with a topic. The
+	// ID shows that the entry is of such a topic even if the instance has just stopped reading it.
+	if committed.id != 0 || i.isMatchedByPattern(topic) {
+		isSame, err := i.isSameTopic(ctx, topic, committed.id)
+		if err != nil || !isSame {
+			return err
+		}
+	}
+	return i.foreignOffsetError(missing[0], false /* exists */)
+}
+
+// isSameTopic reports whether a topic is known to still have the ID with the given hash. It repeats
+// the lookup, because a broker may learn of a deletion later than the group coordinator.
+func (i *Instance) isSameTopic(ctx context.Context, topic string, id uint32) (bool, error) {
+	if id == 0 {
+		return false, nil
+	}
+	for range topicLookups {
+		n, err := i.fetchPartitionCount(ctx, topic) // also refreshes the ID
+		if err != nil {
+			return false, err
+		}
+		if n == 0 || uint32(hashTopicID(i.cluster.TopicID(topic))) != id {
+			return false, nil
+		}
+		if err := backoff(ctx); err != nil {
+			return false, err
+		}
+	}
+	return true, nil
 }
 
 func (i *Instance) isMatchedByPattern(topic string) bool {

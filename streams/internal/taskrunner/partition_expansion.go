@@ -191,8 +191,8 @@ func (i *Instance) checkStorePartitioning(ctx context.Context) error {
 			continue
 		}
 		found, _ := checkpointEntries(o)
-		// Earlier versions have committed only the topic entry.
-		before := int32(cmp.Or(found[partitionCountEntry], found[topicEntry(o.Topic)]))
+		ofTopic := decodeCommittedTopic(found[topicEntry(o.Topic)]) // earlier versions commit only this
+		before := cmp.Or(int32(found[partitionCountEntry]), ofTopic.partitions)
 		now, _ := i.cachedPartitionCount(o.Topic)
 		if before > 0 && now > before {
 			return store.Mismatch(i.config.Application, "the state does not match the input: topic %s has grown "+
