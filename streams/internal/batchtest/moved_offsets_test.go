@@ -12,6 +12,7 @@ import (
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/logtest"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
+	"github.com/moldau/moldau/streams/serde"
 )
 
 // TestRunToEndAfterClocksWereLost erases the metadata of all offsets, as kafka-consumer-groups does, while
@@ -162,4 +163,43 @@ func TestPatternTopicIsRecreated(t *testing.T) {
 		r.runBounded(false)
 		r.expectCounted(3)
 	}
+}
+
+func TestOlderOffsetsOfOneInputAreRestored(t *testing.T) {
+	t.Parallel()
+	for _, group := range []func(textStream) streams.GroupedStream[string, string]{byKey, byValue} {
+		r := startTwoTopicRun(t, group)
+		saved := make(map[moldau.TopicPartition]cluster.Offset)
+		r.cluster.EditOffsets(application, func(o *cluster.Offset) { saved[o.TopicPartition] = *o })
+		r.put("in", 0, minute(0), "a")
+		r.settle()
+		r.cluster.EditOffsets(application, func(o *cluster.Offset) {
+			if o.Topic == "in" {
+				*o = saved[o.TopicPartition]
+			}
+		})
+		r.expectRefusal("are from different commits")
+		r.accept()
+		r.expectRestart()
+	}
+}
+
+// The offset of an input that the topology did not read for a while is rightly older than the others.
+func TestReturningInputIsNoMismatch(t *testing.T) {
+	t.Parallel()
+	count := func(pattern string) *streams.Builder {
+		b := streams.NewBuilder()
+		byKey(streams.SourcePattern(b, pattern, serde.String, serde.String)).Count(streams.Materialized("counts"))
+		return b
+	}
+	r := newTextRun(t, 1)
+	r.createTopic("third", 1)
+	r.start(1, build(t, count("in|other|third")).Plan(), textConfig())
+	r.settle()
+	for _, pattern := range []string{"in|other", "in|third", "in|other", "in|other|third"} {
+		r.deploy(count(pattern))
+		r.put("in", 0, minute(0), "a")
+		r.settle()
+	}
+	r.expectRestart()
 }

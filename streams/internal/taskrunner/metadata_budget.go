@@ -198,6 +198,7 @@ func (t *Task) chooseMetadataEntries() (err error) {
 	t.fitPartitionCounts()
 	t.addGlobalTopicEntries()
 	t.fitTopicEntries()
+	t.fitCommitEntry()
 	t.fitWatermarkEntries()
 	for _, name := range unused {
 		if !t.budget.reserveOptional(name) {

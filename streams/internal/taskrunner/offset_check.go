@@ -197,6 +197,27 @@ func (t *Task) checkStateHasOffsets() error {
 	return nil
 }
 
+// checkOffsetsAreOfOneCommit returns an error if a tool has restored older offsets, with their
+// metadata, for only some of the task's inputs. A task commits all its inputs together, so two
+// offsets that were last committed with the same set of inputs are from the same commit. An input
+// that the topology did not read for a while has an older offset, but also another set.
+func (t *Task) checkOffsetsAreOfOneCommit() error {
+	offsets := decodeOffsets(t.committed)
+	for n, a := range offsets {
+		for _, b := range offsets[:n] {
+			ofA, isInA := a.entries[commitEntry]
+			ofB, isInB := b.entries[commitEntry]
+			haveSameInputs := isInA && isInB && ofA>>32 == ofB>>32
+			if haveSameInputs && ofA != ofB {
+				return store.Mismatch(t.worker.instance.config.Application, "the state does not match the input "+
+					"position: the offsets of %v and %v are from different commits, so input would be processed "+
+					"twice. A tool has restored older offsets for one of them", b.TopicPartition, a.TopicPartition)
+			}
+		}
+	}
+	return nil
+}
+
 // ruleOutTakeover returns err, which may be nil, unless it is a false alarm. A mismatch between
 // state and offsets is one if the offsets have changed since the restore began: this instance was
 // removed from the group, and another one runs the task. The result is then an error that causes a

@@ -211,6 +211,9 @@ func (w *Worker) restoreTask(
 			decodeMetadata(o.Metadata, t.restoreEntry)
 		}
 	}
+	if err := t.checkOffsetsAreOfOneCommit(); err != nil {
+		return nil, t.ruleOutTakeover(ctx, err)
+	}
 	for _, spec := range t.sub.Stores {
 		s := w.instance.stores.Store(spec, id.Partition)
 		if err := t.restoreStore(ctx, s, prior.changelogs[s.Changelog()], now); err != nil {
