@@ -141,6 +141,7 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 				}
 			}
 		}
+		sub.StoreInputs = graph.storeInputs(nodes)
 		sub.AuxiliaryInputs = graph.auxiliaryInputs(nodes)
 		sub.CopartitionGroups = copartitionGroups(nodes)
 		sub.Names = t.numberedNames(nodes) // to detect generated names that shift between versions
@@ -154,6 +155,22 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 		plan.Subs = append(plan.Subs, sub)
 	}
 	return plan
+}
+
+// storeInputs returns, for each store of the nodes, the sources whose records reach an operator that
+// uses it. A detour keeps the partitions of its records, so the sources before it count instead.
+func (g *flowGraph) storeInputs(nodes []*node) map[string][]*taskrunner.Flow {
+	byStore := make(map[string][]*taskrunner.Flow)
+	for _, n := range nodes {
+		for _, s := range n.stores {
+			for _, upstream := range reachable((*node).parentsWithoutDetours, n) {
+				if upstream.kind == sourceNode {
+					byStore[s.name] = append(byStore[s.name], g.flows[upstream])
+				}
+			}
+		}
+	}
+	return byStore
 }
 
 // auxiliaryInputs returns, for each auxiliary store of the nodes, the sources whose records update

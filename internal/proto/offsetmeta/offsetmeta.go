@@ -98,6 +98,12 @@ func HasStore(metadata, store string) bool {
 	})
 }
 
+// HasUnacceptedStore is like HasStore, but ignores a checkpoint that Accept has changed.
+func HasUnacceptedStore(metadata, store string) bool {
+	prefix := CheckpointPrefix + HashStore(store)
+	return hasEntry(metadata, func(name string, _ uint64) bool { return strings.HasPrefix(name, prefix) })
+}
+
 // HasRepartitionTopic reports whether metadata says that topic is a repartition topic of the
 // application that has committed it.
 func HasRepartitionTopic(metadata, topic string) bool {

@@ -42,12 +42,12 @@ func (i *Instance) prepareTopics(ctx context.Context) error {
 	if err := i.checkNames(ctx); err != nil {
 		return err
 	}
-	// A detour is a topic through which a task sends records to itself. A changed topology must not
-	// drop one that has unprocessed records.
-	if err := i.checkRemovedDetours(ctx); err != nil {
+	if err := i.resolvePatterns(ctx); err != nil {
 		return err
 	}
-	if err := i.resolvePatterns(ctx); err != nil {
+	// A changed topology must not move keys away from their state, or drop a repartition topic that
+	// has unprocessed records.
+	if err := i.checkRepartitionChanges(ctx); err != nil {
 		return err
 	}
 	if err := i.ensureSourceTopics(ctx); err != nil {

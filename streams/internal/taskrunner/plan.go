@@ -87,6 +87,9 @@ type Subtopology struct {
 	// of each of their stores whose entries expire.
 	ProcessorClocks map[string]string
 	StoreClocks     map[string]string
+	// StoreInputs has, by the name of each store, the sources whose records reach an operator that
+	// uses it. It has the sources before a detour in place of the detour.
+	StoreInputs map[string][]*Flow
 	// AuxiliaryInputs has, by the name of each auxiliary store, the sources whose records update
 	// it. An auxiliary store is one that is valid when empty, so it is emptied if it has missed
 	// updates.

@@ -1,0 +1,108 @@
+package batchtest
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/internal/cluster"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+)
+
+// countsOfKeys returns a topology with the store "c", which has a repartition topic if isRekeyed is set.
+func countsOfKeys(isRekeyed bool) *streams.Builder {
+	b := streams.NewBuilder()
+	in := textSource(b, "in")
+	if isRekeyed {
+		in = streams.Map(in, func(k, v string) (string, string) { return k, v })
+	}
+	counts := in.GroupByKey().Count(streams.Materialized("c")).ToStream()
+	text := streams.MapValues(counts, func(n int64) string { return fmt.Sprint(n) })
+	text.Merge(textSource(b, "other")).To("out") // the store's tasks keep this input, which does not reach it
+	return b
+}
+
+// expectRefused checks that an instance with the topology of b does not start.
+func (r textRun) expectRefused(b *streams.Builder, want string) {
+	r.t.Helper()
+	i := r.instances[0]
+	err := taskrunner.New(i, build(r.t, b).Plan(), i.config).StartManual(r.t.Context())
+	if !strings.Contains(fmt.Sprint(err), want) {
+		r.t.Errorf("the changed topology starts with the error %v, want %q", err, want)
+	}
+}
+
+func TestRepartitionTopicWithRecordsCannotBeRemoved(t *testing.T) {
+	t.Parallel()
+	const topic = "app-r-repartition"
+	direct := func() *streams.Builder {
+		b := streams.NewBuilder()
+		textSource(b, "in").To("out")
+		return b
+	}
+	for _, remedy := range []string{"drain", "delete"} {
+		t.Run(remedy, func(t *testing.T) {
+			b := streams.NewBuilder()
+			textSource(b, "in").Repartition(streams.Named("r")).To("out")
+			r := newTextRun(t, 1)
+			r.start(1, build(t, b).Plan(), textConfig())
+			r.instances[0].stalledTopic = topic
+			r.put("in", 0, minute(0), "a")
+			r.settle()
+			r.instances[0].kill()
+			r.instances[0].stalledTopic = ""
+			r.expectRefused(direct(), topic+", which has unprocessed records")
+
+			if remedy == "drain" {
+				r.deploy(b)
+				r.settle()
+			} else {
+				// The topic is also found if its reader has never committed.
+				r.cluster.EditOffsets(application, func(o *cluster.Offset) {
+					if o.Topic == topic {
+						o.Offset = -1
+						o.Metadata = ""
+					}
+				})
+				r.expectRefused(direct(), topic+", which has unprocessed records")
+				r.cluster.DeleteTopic(topic)
+			}
+			r.deploy(direct())
+			r.settle()
+		})
+	}
+}
+
+func TestStoreCannotGainOrLoseItsRepartitionTopic(t *testing.T) {
+	t.Parallel()
+	for _, isRekeyed := range []bool{false, true} {
+		r := newTextRun(t, 2)
+		r.start(1, build(t, countsOfKeys(isRekeyed)).Plan(), textConfig())
+		r.put("in", 0, minute(0), "a")
+		r.settle()
+		r.expectRefused(countsOfKeys(!isRekeyed), "the keys of store c may move")
+		r.deploy(countsOfKeys(isRekeyed))
+		r.settle()
+	}
+}
+
+func TestRemovedRepartitionTopicCanBeAccepted(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	r.start(1, build(t, countsOfKeys(true)).Plan(), textConfig())
+	r.put("in", 0, minute(0), "a")
+	r.settle()
+	r.accept()
+	for range 2 {
+		r.deploy(countsOfKeys(false))
+		r.put("in", 0, minute(1), "a")
+		r.settle()
+	}
+	out := r.read("out")
+	if got := string(out[len(out)-1].Value); got != "3" {
+		t.Errorf("the count is %s, want 3", got)
+	}
+	// The old offsets of the repartition topic do not hide the way back.
+	r.expectRefused(countsOfKeys(true), "the keys of store c may move")
+}

@@ -1,0 +1,202 @@
+package taskrunner
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/offsetmeta"
+	"github.com/moldau/moldau/internal/proto/streamstopic"
+	"github.com/moldau/moldau/streams/internal/cluster"
+	"github.com/moldau/moldau/streams/internal/store"
+)
+
+// Most repartition topics are implicit. A small change of the topology, such as from Map to
+// MapValues, can add or remove one although the operator that it leads to remains. The keys of that
+// operator may then go to other tasks than those with their state, and the records in a removed
+// topic are never processed.
+
+// checkRepartitionChanges returns an error if the plan has such a change. The patterns must have
+// been resolved.
+func (i *Instance) checkRepartitionChanges(ctx context.Context) error {
+	var offsets []cluster.Offset
+	err := i.retry(ctx, func() (err error) {
+		offsets, err = i.cluster.AllOffsets(ctx, i.config.Application)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	// The stores come first, because deleting a removed topic also deletes their checkpoints.
+	for n := range i.plan.Subs {
+		for _, spec := range i.plan.Subs[n].Stores {
+			if err := i.checkStoreKeepsInput(ctx, &i.plan.Subs[n], spec, offsets); err != nil {
+				return err
+			}
+		}
+	}
+	return i.checkRemovedTopicsAreDrained(ctx, decodeOffsets(offsets))
+}
+
+// checkStoreKeepsInput returns an error if a store with state has gained or lost a repartition
+// topic. A task commits the checkpoints of its stores with all its inputs, so the offsets say from
+// which topics a store can have been filled.
+func (i *Instance) checkStoreKeepsInput(
+	ctx context.Context, sub *Subtopology, spec StoreSpec, offsets []cluster.Offset,
+) error {
+	if !spec.Changelog || spec.Auxiliary { // such a store is emptied if it has missed updates
+		return nil
+	}
+	before := make(map[string]bool)
+	lostRepartitionTopic := false
+	for _, o := range offsets {
+		if offsetmeta.HasUnacceptedStore(o.Metadata, spec.Name) {
+			before[o.Topic] = true
+			isInternal := streamstopic.IsInternal(i.config.Application, o.Topic)
+			lostRepartitionTopic = lostRepartitionTopic || (isInternal && !i.reads(sub, o.Topic))
+		}
+	}
+	var inputs []string
+	hasRepartitionTopic := false
+	for _, source := range sub.Sources {
+		if slices.Contains(sub.StoreInputs[spec.Name], source.Flow) {
+			inputs = append(inputs, i.topicsOf(source)...)
+			hasRepartitionTopic = hasRepartitionTopic || source.Internal
+		}
+	}
+	keepsInput := slices.ContainsFunc(inputs, func(topic string) bool { return before[topic] })
+	if len(before) == 0 || len(inputs) == 0 || keepsInput {
+		return nil
+	}
+	if !lostRepartitionTopic && !hasRepartitionTopic {
+		return nil // one input topic has replaced another
+	}
+	bounds, err := i.boundsOfTopics(ctx, []string{i.changelog(spec.Name)})
+	if err != nil {
+		return err
+	}
+	if !slices.ContainsFunc(bounds, func(b cluster.Bounds) bool { return b.HighWatermark > b.LogStart }) {
+		return nil
+	}
+	return store.Mismatch(i.config.Application, "the keys of store %s may move away from their state: its records "+
+		"would now come from %s, which its tasks have not read. The topology has gained or lost a repartition "+
+		"topic, as it does if Map and MapValues replace each other. Undo that change, or proceed as follows",
+		spec.Name, strings.Join(inputs, ", "))
+}
+
+// checkRemovedTopicsAreDrained returns an error if the plan no longer has a repartition topic whose
+// records have not all been processed.
+func (i *Instance) checkRemovedTopicsAreDrained(ctx context.Context, offsets []committedOffset) error {
+	bounds, err := i.boundsOfTopics(ctx, i.removedTopics(ctx, offsets))
+	if err != nil {
+		return err
+	}
+	committed := make(map[moldau.TopicPartition]moldau.Offset)
+	for _, o := range offsets {
+		committed[o.TopicPartition] = o.Offset
+	}
+	for _, b := range bounds {
+		hasRecords, err := i.hasRecordsFrom(ctx, b, committed[b.TopicPartition])
+		if err != nil {
+			return err
+		}
+		if hasRecords {
+			return fmt.Errorf("the topology no longer reads the internal topic %s, which has unprocessed records: "+
+				"to keep them, pause the producers and let the previous version process all input; to drop them, "+
+				"delete the topic", b.Topic)
+		}
+	}
+	return nil
+}
+
+// removedTopics returns the repartition topics that the plan removes from the topology that has run
+// last. Except for detours, it omits those that an earlier change has left behind, so that they do
+// not stop an application that has been running without them.
+func (i *Instance) removedTopics(ctx context.Context, offsets []committedOffset) []string {
+	newest := newestTopologyVersion(offsets)
+	isChanged := i.plan.topologyVersionAfter(offsets, 0 /* partitions */).number != newest.number
+	used := i.usedTopics()
+	removed := make(map[string]bool)
+	hasOffsets := make(map[string]bool)
+	for _, o := range offsets {
+		hasOffsets[o.Topic] = true
+		version := topologyVersionOf(o.entries)
+		isOutdated := !isChanged || (version.number > 0 && version.hash != newest.hash)
+		isOwn := o.entries[offsetmeta.RepartitionEntry] == moldau.Timestamp(offsetmeta.HashTopicName(o.Topic))
+		isDetour := strings.HasSuffix(o.Topic, DetourTopicSuffix)
+		mustBeDrained := isDetour || (isOwn && !isOutdated)
+		if mustBeDrained && !used[o.Topic] {
+			removed[o.Topic] = true
+		}
+	}
+	// The offsets do not name a topic whose readers have never committed.
+	_, haveAllTasksCommitted := offsetsOfNewestTopology(offsets)
+	if isChanged && newest.number > 0 && !haveAllTasksCommitted {
+		ctx, cancel := context.WithTimeout(ctx, optionalRequestTimeout)
+		defer cancel()
+		unused, err := i.unusedTopics(ctx)
+		if err != nil {
+			i.log("failed to check for unused internal topics", err)
+		}
+		for _, topic := range unused {
+			isOwn := streamstopic.FitsOnly(i.config.Application, topic)
+			if isOwn && !hasOffsets[topic] && !strings.HasSuffix(topic, changelogSuffix) {
+				removed[topic] = true
+			}
+		}
+	}
+	return slices.Sorted(maps.Keys(removed))
+}
+
+// boundsOfTopics returns the bounds of all partitions of those topics that exist.
+func (i *Instance) boundsOfTopics(ctx context.Context, topics []string) ([]cluster.Bounds, error) {
+	if len(topics) == 0 {
+		return nil, nil
+	}
+	var bounds []cluster.Bounds
+	err := i.retry(ctx, func() error {
+		counts, err := i.cluster.Partitions(ctx, topics)
+		if err != nil {
+			return err
+		}
+		var partitions []moldau.TopicPartition
+		for _, topic := range topics {
+			for n := range counts[topic] {
+				partitions = append(partitions, moldau.TopicPartition{Topic: topic, Partition: n})
+			}
+		}
+		bounds, err = i.cluster.Bounds(ctx, partitions)
+		return err
+	})
+	return bounds, err
+}
+
+// hasRecordsFrom reports whether a partition may have committed records at or after an offset.
+// Transaction markers and aborted records do not count. An open transaction does, because it may
+// commit, and hides the records that follow it.
+func (i *Instance) hasRecordsFrom(ctx context.Context, b cluster.Bounds, from moldau.Offset) (bool, error) {
+	hasRecords := b.LastStable < b.HighWatermark
+	at := cluster.At(b.TopicPartition, max(from, b.LogStart))
+	for !hasRecords && at.Offset < b.LastStable {
+		err := i.retry(ctx, func() error {
+			fetched, err := i.cluster.Fetch(ctx, []cluster.Position{at}, fetchWait)
+			if err != nil || len(fetched) == 0 {
+				return err
+			}
+			if err := cluster.ErrorFor(fetched[0].Code, "read %v", b.TopicPartition); err != nil {
+				return err
+			}
+			batches, next, err := fetched[0].CommittedBatches(at)
+			hasRecords = len(batches) > 0
+			at = next
+			return err
+		})
+		if err != nil {
+			return false, err
+		}
+	}
+	return hasRecords, nil
+}
