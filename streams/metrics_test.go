@@ -152,6 +152,7 @@ func TestDroppedRecordsAreLoggedOnce(t *testing.T) {
 		}
 	})
 	s.restart()
+	logs = nil // the start has warned about the unnamed stores
 	for _, at := range []moldau.Timestamp{5, 100, 6, 7} {
 		s.send("in", 0, record.Record{Key: []byte("a"), Value: []byte("v"), Timestamp: at})
 	}

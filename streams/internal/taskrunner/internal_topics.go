@@ -76,6 +76,7 @@ func (i *Instance) prepareTopics(ctx context.Context) error {
 	}
 	i.areTopicsReady.Store(true)
 	i.logUnusedTopics(ctx)
+	i.logAmbiguousNames()
 	i.logSelfFeedingSubtopologies() // their tasks wait for their own output, which is slow
 	return nil
 }

@@ -154,6 +154,38 @@ func shiftedNames(before map[string]Name, current []Name) (changes []string) {
 	return changes
 }
 
+// logAmbiguousNames warns about the generated names that could shift without checkNames noticing.
+// Branches between the same topics may differ only in the user's functions, which cannot be compared
+// between two builds. The topology itself is valid, so this is no error.
+func (i *Instance) logAmbiguousNames() {
+	var generated []Name
+	for _, sub := range i.plan.Subs {
+		for _, n := range sub.Names {
+			if !n.Explicit {
+				generated = append(generated, n)
+			}
+		}
+	}
+	for _, n := range generated {
+		at := slices.IndexFunc(generated, n.mayBeMistakenFor)
+		if at < 0 {
+			continue
+		}
+		hint := fmt.Errorf("if a later version reorders these operators or inserts a similar one before them, one "+
+			"may get the state or records of another unnoticed; before such a change, name %s%s", n.Name, n.remedy())
+		i.log("generated name is ambiguous", hint, "name", n.Name, "similar_to", generated[at].Name)
+	}
+}
+
+// mayBeMistakenFor reports whether the first rule of shiftedNames would accept one of two names in
+// the place of the other.
+func (n Name) mayBeMistakenFor(other Name) bool {
+	isSameKind := n.Name != other.Name && stripIndex(n.Name) == stripIndex(other.Name)
+	shared := n.To & other.To
+	hasNestedOutputs := shared == n.To || shared == other.To
+	return isSameKind && n.From == other.From && hasNestedOutputs
+}
+
 // addedSuffix matches what Build adds to the name of an operator for a store or topic of its own:
 // "-pending" for updates that lookups must not see yet, and "-detour" for a topic through which a
 // task sends records to itself. The digits tell several of one operator apart.
