@@ -179,6 +179,10 @@ func Accept(metadata string) string {
 	return Encode(append(kept, rest...))
 }
 
+// IsPlaceholder reports whether Accept has made metadata for an offset that had none in this format.
+// Such metadata says nothing about the task that last ran, for example which stores it had.
+func IsPlaceholder(metadata string) bool { return metadata == Accept("") }
+
 // MovedOffset is the value of OffsetEntry after Move. It matches no offset.
 const MovedOffset = -1
 

@@ -2,12 +2,14 @@ package batchtest
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/offsetmeta"
+	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/logtest"
@@ -202,4 +204,26 @@ func TestReturningInputIsNoMismatch(t *testing.T) {
 		r.settle()
 	}
 	r.expectRestart()
+}
+
+// TestAcceptKeepsRowsThatExpire has a store that a task empties if its offsets were committed without it.
+func TestAcceptKeepsRowsThatExpire(t *testing.T) {
+	t.Parallel()
+	in := newLoopInput(1, 0)
+	rows := in.table(0, streams.TimeToLive(100*time.Millisecond))
+	r, _ := in.start(t, &generatedStream{Stream: rows.ToStream()})
+	r.sendAt("in0", "a", 1000)
+	r.settle()
+
+	r.cluster.EditOffsets(application, func(o *cluster.Offset) { o.Metadata = offsetmeta.Accept("") })
+	for _, i := range r.instances {
+		i.kill()
+		i.restart()
+	}
+	r.sendToAllPartitions("in0", 1150)
+	r.settle()
+	isTombstone := func(one record.Record) bool { return string(one.Key) == "a" && one.Value == nil }
+	if !slices.ContainsFunc(r.read("out"), isTombstone) {
+		t.Error("the row has no tombstone")
+	}
 }

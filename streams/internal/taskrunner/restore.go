@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/offsetmeta"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/store"
 )
@@ -254,13 +255,13 @@ const progressLogInterval = 5 * time.Second
 // has run without the store, which has missed updates. An auxiliary store, which is one that is
 // valid when empty, is then emptied. Any other store gets a warning.
 func (t *Task) restoreStore(ctx context.Context, s *Store, changelog cluster.Bounds, now moldau.Timestamp) error {
-	entries := committedEntries(t.committed)
+	entries := committedEntries(committedByTasks(t.committed))
 	spec := s.Spec()
 	hasRecords := spec.Changelog && changelog.HighWatermark > 0
 	// Only the inputs that update the store count. Another input may be new to the task and never
 	// have had the checkpoint. An input that was removed and added again together with the store
 	// still has it, so the store is rightly kept: no update was processed meanwhile.
-	ownInputs := t.offsetsOf(t.sub.AuxiliaryInputs[spec.Name])
+	ownInputs := committedByTasks(t.offsetsOf(t.sub.AuxiliaryInputs[spec.Name]))
 	if hasRecords && spec.Auxiliary && s.LacksCheckpoint(committedEntries(ownInputs)) {
 		return s.Discard(ctx, entries, changelog, now)
 	}
@@ -277,6 +278,14 @@ func (t *Task) restoreStore(ctx context.Context, s *Store, changelog cluster.Bou
 			"task", t.ID, "store", spec.Name)
 	}
 	return s.Restore(ctx, entries, changelog, now)
+}
+
+// committedByTasks returns the offsets whose metadata a task has written. It omits those whose
+// metadata a tool has erased, even if they were accepted since.
+func committedByTasks(offsets []cluster.Offset) []cluster.Offset {
+	return slices.DeleteFunc(slices.Clone(offsets), func(o cluster.Offset) bool {
+		return !offsetmeta.IsValid(o.Metadata) || offsetmeta.IsPlaceholder(o.Metadata)
+	})
 }
 
 // offsetsOf returns the committed offsets of the task's inputs that belong to the sources that
