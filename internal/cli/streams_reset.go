@@ -32,9 +32,8 @@ A killed instance remains a group member until its session times out. --force re
 such members. If a member rejoins within a few seconds, the application is still
 running and nothing is reset.
 
-Moldau streams instances detect that their local state is stale and discard it, except
-for stores without a changelog. Kafka Streams instances do not: call
-KafkaStreams.cleanUp() or delete state.dir.`,
+Moldau streams instances detect that their local state is stale and discard it. Kafka
+Streams instances do not: call KafkaStreams.cleanUp() or delete state.dir.`,
 		Example: `  moldau streams reset wordcount --dry-run
   moldau streams reset wordcount --to @-7d
   moldau streams reset wordcount --force`,

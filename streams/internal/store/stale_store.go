@@ -138,17 +138,3 @@ func (s *Store) LocalPosition(ctx context.Context) (moldau.Offset, error) {
 	}
 	return s.position, nil
 }
-
-// ClearIfStale clears a store without a changelog if its position differs from consumed, a number
-// that grows with each input record that its task has committed.
-func (s *Store) ClearIfStale(ctx context.Context, consumed moldau.Offset) error {
-	isCurrent := s.position == consumed && s.storedLayout == s.layout
-	if isCurrent || s.position == 0 {
-		return nil
-	}
-	s.manager.config.Logger.Info("clearing stale store without a changelog: it has missed updates or was changed",
-		"store", s.spec.Name, "partition", s.partition)
-	s.batch = &state.Batch{}
-	s.clear()
-	return s.flush(ctx)
-}

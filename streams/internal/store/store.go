@@ -53,6 +53,7 @@ type Store struct {
 	position    moldau.Offset    // the entries reflect the changelog below this offset
 	caughtUpAt  moldau.Timestamp // wall-clock time when position was last the changelog's end
 	changelogID ident.TopicID    // detects a recreated changelog
+	history     HistoryID        // of a store without a changelog; detects a reset
 
 	// These detect and repair a changelog that has lost records, because it was truncated or
 	// recreated. Its end has then moved back, and it may have other records at the same offsets.
@@ -149,6 +150,7 @@ func (s *Store) AdvancePosition(now moldau.Timestamp, consumed moldau.Offset) {
 	case s.globalTopic != "": // a task only reads it
 	case s.changelog == nil:
 		s.setPosition(consumed)
+		s.setHistory()
 	case s.changelog.End() > s.position:
 		s.caughtUpAt = now
 		s.setPosition(s.changelog.End())

@@ -223,16 +223,7 @@ func (w *Worker) restoreTask(
 			return nil, t.ruleOutTakeover(ctx, fmt.Errorf("restore store %s of task %v: %w", spec.Name, id, err))
 		}
 		if !spec.Changelog {
-			// The position of such a store is the sum of the input offsets, which reveals missed
-			// updates.
-			var consumed moldau.Offset
-			for _, o := range t.committed {
-				// The task may have read beyond the offset in the records of some upstream tasks.
-				// progress has those distances, which count too.
-				progress, _ := decodeProgress(o.Metadata)
-				consumed += offsetSum(max(o.Offset, 0), progress) // -1 means no committed offset
-			}
-			if err := s.ClearIfStale(ctx, consumed); err != nil {
+			if err := t.clearIfStale(ctx, s); err != nil {
 				return nil, err
 			}
 		}
