@@ -2,6 +2,7 @@ package streams
 
 import (
 	"errors"
+	"fmt"
 	"reflect"
 	"slices"
 
@@ -112,6 +113,7 @@ type keyChecker struct {
 	meetsOtherTopics bool
 	topics           map[string]*checkedTopic // by name; shared by the task's checkers whose keys meet
 	reported         []*checkedTopic          // topics whose misplaced key has made the queries fail
+	isRemembered     bool                     // the offset of a misplaced key is committed
 }
 
 // checkedTopic is the task's partition of a topic.
@@ -151,6 +153,7 @@ func openKeyChecker(t *taskrunner.Task, n *node) *keyChecker {
 	if c.store != nil {
 		t.Guard(c.node, c.checkStoredKeys) // an error or a panic fails the task
 	}
+	c.recallMisplaced()
 	return c
 }
 
@@ -236,13 +239,11 @@ type misplacedStore struct{ name string }
 // instance depends on that, it stops the application. If only queries in this process do, it makes
 // those fail instead, because the application may never make one.
 func (c *keyChecker) handleMisplaced(key misplacedKey) {
-	// Other instances forward their queries to the partition that they compute, if they can. Only a
-	// table is certain to have the keys of its input. A processor may store others.
-	isRouted := c.isQueriedAsTable && c.task.HasQueryEndpoint() && key.err == nil
-	if c.meetsOtherTopics || isRouted {
+	if c.meetsOtherTopics || (c.isRouted() && key.err == nil) {
 		c.task.Stop(key.explain(c.task))
 		return
 	}
+	c.rememberMisplaced(key)
 	if slices.Contains(c.reported, key.topic) {
 		return
 	}
@@ -251,4 +252,48 @@ func (c *keyChecker) handleMisplaced(key misplacedKey) {
 	for _, store := range c.queried {
 		c.task.Shared().LoadOrStore(misplacedStore{store}, err)
 	}
+}
+
+// isRouted reports whether other instances forward their queries to the partition that they
+// compute. Only a table is certain to have the keys of its input. A processor may store others.
+func (c *keyChecker) isRouted() bool { return c.isQueriedAsTable && c.task.HasQueryEndpoint() }
+
+// rememberMisplaced commits the offset of a misplaced key. The task's next owner does not read that
+// record again, and the sample of the stored keys may lack it.
+func (c *keyChecker) rememberMisplaced(key misplacedKey) {
+	// A stored key is found again, and a key that could not be encoded may be in its place.
+	if c.isRemembered || key.offset == storedKey || key.err != nil {
+		return
+	}
+	c.isRemembered = true
+	for _, store := range c.queried {
+		c.task.SetFinding(c.findingName(store), int64(key.offset))
+	}
+}
+
+// recallMisplaced repeats what handleMisplaced has done for a key in an earlier run.
+func (c *keyChecker) recallMisplaced() {
+	for _, store := range c.queried {
+		offset, ok := c.task.Finding(c.findingName(store))
+		if !ok {
+			continue
+		}
+		err := earlierMisplacedKeyError(c.group, c.task.ID.Partition, moldau.Offset(offset))
+		if c.isRouted() {
+			c.task.Stop(err)
+			return
+		}
+		c.task.Shared().LoadOrStore(misplacedStore{store}, err)
+	}
+}
+
+// findingName includes how the sources are declared, so that a finding ceases to count when a
+// remedy changes that.
+func (c *keyChecker) findingName(store string) string {
+	name := "misplaced key in " + store
+	for _, n := range c.group.sources {
+		p := n.partitioner
+		name += fmt.Sprintf(", %s %d %t %t", n.topic, p.keyHash(), p.isFunction(), n.sourceSettings.skipKeyCheck)
+	}
+	return name
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/partitioning"
@@ -50,6 +51,18 @@ func (k misplacedKey) explain(t *taskrunner.Task) error {
 	return fmt.Errorf("topic %s is not partitioned as declared: joins and queries would look for %s in partition %d "+
 		"of %d: %s; %s (%s)",
 		k.topic.Topic, key, k.expected, k.topic.Partitions, k.findCause(t), resetRemedy, skipRemedy)
+}
+
+// earlierMisplacedKeyError is for a key of which only the position is still known.
+func earlierMisplacedKeyError(g *keyGroup, partition int32, offset moldau.Offset) error {
+	var topics []string
+	for _, n := range g.sources {
+		topics = append(topics, n.topic)
+	}
+	return fmt.Errorf("topic %s is not partitioned as declared: an earlier run found a key at offset %d of "+
+		"partition %d that queries would look for in another partition; declare the partitioner of the producers "+
+		"with HashPartitioner or WithPartitioner, or %s; %s",
+		strings.Join(topics, " or "), offset, partition, repartitionRemedy, resetRemedy)
 }
 
 // findCause examines the bytes of this key and those that follow it.

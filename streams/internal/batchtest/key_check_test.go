@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
 
@@ -84,4 +85,36 @@ func TestCheckedRecordPassesAfterSkippedFailure(t *testing.T) {
 	if results := decodeEvents(r.read("out")); results[len(results)-1].value != 100 {
 		t.Errorf("the count is %d, want 100", results[len(results)-1].value)
 	}
+}
+
+// The misplaced key sorts after more keys than a task checks when it opens.
+func TestMisplacedKeyIsRemembered(t *testing.T) {
+	t.Parallel()
+	table := func(opts ...streams.TableSourceOption) *taskrunner.Plan {
+		b := streams.NewBuilder()
+		streams.TableSource(b, "in", serde.String, serde.String, append(opts, streams.Materialized("rows"))...)
+		return build(t, b).Plan()
+	}
+	r := newTextRun(t, 2)
+	r.start(1, table(), textConfig())
+	partitionOf := func(key string) int { return int(taskrunner.PartitionOf([]byte(key), 2)) }
+	for n := range 200 {
+		key := fmt.Sprint("k", n)
+		r.put("in", partitionOf(key), minute(0), key)
+	}
+	r.put("in", 1-partitionOf("z"), minute(0), "z")
+	r.settle()
+	r.restartAll()
+	r.put("in", 1-partitionOf("z"), minute(1), "") // causes another commit, and is not checked
+	r.settle()
+
+	i := r.instances[0]
+	i.config.QueryEndpoint = "http://routed" // the task now stops instead of failing the lookups
+	r.restartAll()
+	if err := i.runner.RunUntilIdle(i.now()); !strings.Contains(fmt.Sprint(err), "an earlier run found a key") {
+		t.Errorf("got the error %v", err)
+	}
+	i.plan = table(streams.SkipKeyCheck())
+	r.restartAll()
+	r.settle()
 }

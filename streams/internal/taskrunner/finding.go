@@ -1,0 +1,38 @@
+package taskrunner
+
+import (
+	"errors"
+
+	"github.com/moldau/moldau"
+)
+
+// A finding is a number that a check has learned from a record, and still needs after the record is
+// committed. It is an optional entry of the offset metadata, so the task's next owners have it
+// too, and a reset deletes it.
+const findingEntryPrefix = "+"
+
+// Finding returns the value that this task or an earlier owner has passed to SetFinding.
+func (t *Task) Finding(name string) (value int64, ok bool) {
+	entry := t.metadata[hashedEntry(findingEntryPrefix, name)]
+	if entry == nil {
+		return 0, false
+	}
+	return int64(*entry), true
+}
+
+// SetFinding commits a value, which must not be negative, with the current record. The task must be
+// open.
+func (t *Task) SetFinding(name string, value int64) {
+	entry := hashedEntry(findingEntryPrefix, name)
+	if !t.budget.reserveOptional(entry) {
+		t.Warn("offset metadata has no room for the result of a check, so a restart forgets it",
+			errors.New("split the sub-topology with Repartition"), "check", name)
+		return
+	}
+	*t.metadataEntry(entry) = moldau.Timestamp(value)
+}
+
+// Warn logs a problem that a check has found.
+func (t *Task) Warn(msg string, err error, attrs ...any) {
+	t.worker.instance.log(msg, err, append(attrs, "task", t.ID)...)
+}
