@@ -171,6 +171,9 @@ func addKeyChecks(n *node, stores []*storeSpec, groupOf map[*node]*keyGroup) {
 	}
 	upstream := n.upstream()
 	sources := filterNodes(upstream, (*node).isPlacedByKey)
+	for _, source := range sources {
+		source.sourceSettings.feedsStateByKey = source.sourceSettings.feedsStateByKey || n.isKeyed()
+	}
 	hasSeveralTopics := len(sources) > 1 || (len(sources) == 1 && sources[0].sourceSettings.pattern != nil)
 	// A site is an upstream node whose output is checked. upstream[0] is n itself.
 	for _, site := range upstream[1:] {

@@ -18,6 +18,8 @@ type sourceSettings struct {
 	skipKeyCheck bool         // do not verify that keys are in the partitions that they map to
 	latest       bool         // without a committed offset, it starts at the end of the topic
 	extractTime  any          // a timestampExtractor, or nil
+	// feedsStateByKey is set if an operator keeps or reads state by the keys of its records.
+	feedsStateByKey bool
 	// drainFirst keeps its records from overtaking those that AsyncMapValues still works on.
 	drainFirst bool
 	// mustNotLoseRecords keeps Config.OnFailure from skipping a record that a broker rejects or
@@ -120,6 +122,7 @@ func initSource[K, V any](
 			return func(topic string) taskrunner.SourceHandler {
 				in := &sourceDecoder[K, V]{task: t, extractTime: extract, next: next}
 				in.keys, in.values = topicSerdes(topic, n.hasInternalTopic, &in.record.Headers, keys, values)
+				in.keySchemas = newKeySchemaCheck(t, n, topic, in.keys)
 				// Prefetching needs equal key bytes in the topic and in the store.
 				if !dependsOnTopic(keys) {
 					in.prefetch = prefetch
@@ -149,6 +152,7 @@ type sourceDecoder[K, V any] struct {
 	task        *taskrunner.Task
 	extractTime timestampExtractor[K, V] // nil to use the record's timestamp
 	keys        serde.Serde[K]
+	keySchemas  *keySchemaCheck // may be nil
 	values      serde.Serde[V]
 	next        func(*Record[K, V])
 	prefetch    func([][]byte) error
@@ -166,6 +170,9 @@ func (d *sourceDecoder[K, V]) Decode(raw *record.Record) (moldau.Timestamp, erro
 		r.Key = none
 	} else if r.Key, err = d.keys.Decode(raw.Key); err != nil {
 		return 0, fmt.Errorf("deserialize key: %w", err)
+	}
+	if d.keySchemas != nil && !r.NullKey {
+		d.keySchemas.check(raw.Key)
 	}
 	if r.NullValue {
 		var none V

@@ -51,6 +51,7 @@ type storeSpec struct {
 	headers             []Header                            // added to changelog records
 	onConnectReader     func(reader *node)                  // optional; called for each node that reads the table
 	convertRow          func(*record.Record) error          // turns a record of a global table into its row
+	convertsKeys        bool                                // convertRow encodes the keys anew
 	query               *queryFormat                        // nil unless interactive queries can read the store
 	joinKeys            boxedSerde                          // nil unless it buffers one side of a stream-stream join
 	history             *storeSpec                          // has the earlier versions of a versioned store

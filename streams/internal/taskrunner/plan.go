@@ -53,6 +53,8 @@ type Global struct {
 	// Convert, if set, validates a record and replaces its key and value by those of its row. An
 	// error is a failure of that record.
 	Convert func(*record.Record) error
+	// MergesKeys is set if Convert can give the same key to records whose keys differ.
+	MergesKeys bool
 }
 
 // Subtopology is a connected group of operators that runs as one task per partition.

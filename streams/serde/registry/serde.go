@@ -277,6 +277,16 @@ func (s *boundSerde[T]) Append(dst []byte, v T) (_ []byte, err error) {
 	return w.encode(appendPrefix(dst, w.id), v)
 }
 
+// SchemaIDPrefix returns the bytes at the start of b that identify its schema. There are none if a
+// header does that. Package streams uses them to notice keys with several IDs.
+func (s *boundSerde[T]) SchemaIDPrefix(b []byte) []byte {
+	if header, _ := s.context.Headers.Get(idHeader(s.context)); header != nil {
+		return nil
+	}
+	_, payload, _ := cutPrefix(b) // Decode reports the error
+	return b[:len(b)-len(payload)]
+}
+
 func (s *boundSerde[T]) Decode(b []byte) (v T, err error) {
 	id, payload, err := cutSchemaID(s.context, b)
 	if err != nil {
