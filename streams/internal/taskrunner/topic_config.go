@@ -137,9 +137,10 @@ func (i *Instance) updateTopicConfigs(ctx context.Context) error {
 	if len(wanted) == 0 {
 		return nil
 	}
-	err := i.retry(ctx, func() error {
+	var current map[string]map[string]string
+	err := i.retry(ctx, func() (err error) {
 		topics := slices.Sorted(maps.Keys(wanted))
-		current, err := i.cluster.Configs(ctx, topics)
+		current, err = i.cluster.Configs(ctx, topics)
 		if err != nil {
 			return err
 		}
@@ -159,6 +160,9 @@ func (i *Instance) updateTopicConfigs(ctx context.Context) error {
 		}
 		return nil
 	})
+	if err == nil {
+		i.correctUnsafeConfigs(ctx, current)
+	}
 	code := cluster.CodeOf(err)
 	isDenied := code == errcode.TopicAuthorizationFailed || code == errcode.PolicyViolation
 	if isDenied && len(i.config.TopicConfigs) == 0 { // configs that the user has set must take effect
@@ -166,4 +170,35 @@ func (i *Instance) updateTopicConfigs(ctx context.Context) error {
 		return nil
 	}
 	return err
+}
+
+// correctUnsafeConfigs replaces the values that CheckTopicConfigs would reject, in the configs for
+// which the application wants no particular value. A failure is only logged, because the values may
+// be defaults that the cluster does not let a topic override.
+func (i *Instance) correctUnsafeConfigs(ctx context.Context, current map[string]map[string]string) {
+	wanted := i.wantedConfigs()
+	for _, topic := range slices.Sorted(maps.Keys(wanted)) {
+		changes := map[string]string{ // Kafka's defaults
+			"unclean.leader.election.enable": "false",
+			"remote.log.delete.on.disable":   "false",
+		}
+		if strings.Contains(wanted[topic]["cleanup.policy"], "compact") {
+			changes["delete.retention.ms"] = "86400000"
+		}
+		maps.DeleteFunc(changes, func(key, _ string) bool {
+			_, isWanted := wanted[topic][key]
+			value := current[topic][key]
+			return isWanted || value == "" || checkTopicConfig(key, value, wanted[topic]) == nil
+		})
+		if len(changes) == 0 {
+			continue
+		}
+		err := i.retry(ctx, func() error { return i.cluster.SetConfigs(ctx, topic, changes) })
+		if err != nil {
+			i.log("cannot correct configs of an internal topic that could lose data", err,
+				"topic", topic, "configs", changes)
+			continue
+		}
+		i.log("changed the config of an internal topic", nil, "topic", topic, "configs", changes)
+	}
 }

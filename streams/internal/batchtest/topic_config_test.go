@@ -1,0 +1,31 @@
+package batchtest
+
+import (
+	"testing"
+
+	"github.com/moldau/moldau/streams"
+)
+
+func TestStartCorrectsUnsafeConfigs(t *testing.T) {
+	t.Parallel()
+	const changelog = application + "-counts-changelog"
+	b := streams.NewBuilder()
+	byKey(textSource(b, "in")).Count(streams.Materialized("counts"))
+	r := newTextRun(t, 1)
+	r.start(1, build(t, b).Plan(), textConfig())
+	for _, c := range []struct{ key, value, want string }{
+		{key: "delete.retention.ms", value: "0", want: "86400000"},
+		{key: "delete.retention.ms", value: "7200000", want: "7200000"},
+		{key: "unclean.leader.election.enable", value: "true", want: "false"},
+		{key: "remote.log.delete.on.disable", value: "true", want: "false"},
+	} {
+		if err := r.cluster.SetConfigs(t.Context(), changelog, map[string]string{c.key: c.value}); err != nil {
+			t.Fatal(err)
+		}
+		r.restartAll()
+		configs, err := r.cluster.Configs(t.Context(), []string{changelog})
+		if got := configs[changelog][c.key]; err != nil || got != c.want {
+			t.Errorf("%s=%s became %s with the error %v, want %s", c.key, c.value, got, err, c.want)
+		}
+	}
+}
