@@ -182,6 +182,9 @@ func aggregateTable[K, V, A any](
 	repartitioned.addChild(t.out.node, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
 		writer := t.openWriter(task, o)
 		members := openMembers(task)
+		if members != nil {
+			warnOfUntrackedRows(task, t.store, members.spec)
+		}
 		return func(r *Record[K, Change[V]]) {
 			headers, internal := cutInternalHeaders(r.Headers)
 			// If the change deletes an expired row, a lookup for a time before the expiry now

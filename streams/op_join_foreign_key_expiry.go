@@ -40,6 +40,8 @@ func (j *foreignKeyJoin[K, L, F, R, O]) offerExpiryTracking(result *Table[K, O])
 		// lookup.
 		leftRow := j.leftView.openLookup(t, j.left.openRowLookup(t))
 		rightTimes := j.openRightTimes(t, n)
+		results := result.openCache(t)
+		mayLackEntries := rightTimes != nil && t.IsIncomplete(j.rightTimes.name)
 		return func(key K, stored O, now moldau.Timestamp) (Opt[O], error) {
 			left, err := leftRow(key, now)
 			if err != nil || !left.ok {
@@ -49,10 +51,19 @@ func (j *foreignKeyJoin[K, L, F, R, O]) offerExpiryTracking(result *Table[K, O])
 				return Some(stored), nil
 			}
 			right, rightTime, err := rightTimes.get(key, currentValue)
-			if right.ok && j.right.store.timeToLive.hasExpired(rightTime, now) {
+			if err == nil && !right.ok && mayLackEntries {
+				// The result may be older than the store. Its own timestamp is at least that of its
+				// right row, which has thus expired at the latest when a row of that age would.
+				_, rightTime, err = results.get(key, currentValue)
+			}
+			if err != nil {
+				return None[O](), err
+			}
+			mayHaveRightRow := right.ok || mayLackEntries
+			if mayHaveRightRow && j.right.store.timeToLive.hasExpired(rightTime, now) {
 				return j.join(left.value, None[R]()), nil
 			}
-			return Some(stored), err
+			return Some(stored), nil
 		}
 	})
 }

@@ -14,7 +14,7 @@ type responseResolver[K, L, F, R, O any] struct {
 	task        *taskrunner.Task
 	leftRow     rowLookup[K, L]
 	resultStore *storeSpec
-	results     *entryCache[K, O]    // nil if the result is not materialized
+	results     *entryCache[K, O]    // nil unless the result has a store with all its rows
 	rightTimes  *entryCache[K, bool] // nil unless lookups need to know when the right rows expire
 	leftValues  serde.Serde[L]
 	rightValues serde.Serde[R]
@@ -52,8 +52,11 @@ func (j *foreignKeyJoin[K, L, F, R, O]) openResolver(
 	if cache, ok := rows.(*entryCache[K, L]); ok && !dependsOnTopic(j.left.keys) {
 		cache.enablePrefetch(t, source)
 	}
-	if result.isMaterialized() {
+	if result.isMaterialized() && result.knowsEmittedRows(t) {
 		s.results = result.openCache(t)
+	}
+	if j.rightTimes != nil {
+		warnOfUntrackedRows(t, result.store, j.rightTimes)
 	}
 	return s
 }

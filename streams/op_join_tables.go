@@ -90,7 +90,7 @@ func joinTables[K, L, R, O any](
 	left.materialize()
 	right.materialize()
 	merge := b.addNode(processorNode, "KTABLE-MERGE-", o)
-	spec := &storeSpec{name: o.store, changelog: !o.loggingDisabled, timestamped: true}
+	spec := &storeSpec{name: o.store, changelog: !o.loggingDisabled, timestamped: true, isOptional: true}
 	if o.store == "" {
 		spec.name = merge.name + "-STATE-STORE"
 	}
@@ -182,8 +182,9 @@ func addTableJoinSide[K, V, W, O any](
 	n := side.b.addNamedNode(processorNode, name)
 	connect(n, merge)
 	sharedUpstream := shareUpstreamTable(side.out.node, otherSide.out.node, nil /* except */)
-	exact := side.hasExactOldValues() // no old value then means that the row was absent
 	side.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, Change[V]]) {
+		// If this is set, no old value means that the row was absent.
+		exact := side.hasExactOldValues() && side.knowsEmittedRows(t)
 		rows := otherSide.openReader(t)
 		next := openOutput(t)
 		out := new(Record[K, Change[O]])

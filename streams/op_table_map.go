@@ -48,7 +48,7 @@ func transformTable[K, V, W any](
 ) Table[K, W] {
 	o := parseOptions(opts)
 	n := t.b.addNode(processorNode, prefix, o)
-	spec := &storeSpec{name: o.store, changelog: !o.loggingDisabled, timestamped: true}
+	spec := &storeSpec{name: o.store, changelog: !o.loggingDisabled, timestamped: true, isOptional: true}
 	spec.timeToLive = t.store.timeToLive // the rows keep their timestamps
 	if o.store == "" {
 		spec.name = n.name + "-STATE-STORE"
@@ -89,15 +89,13 @@ func transformTable[K, V, W any](
 	to.materializeIfNamed(o.store)
 	// Downstream operators call these hooks if they need old values, or every update.
 	to.enableParentOldValues = func(force bool) bool {
-		sendOldValues = sendOldValues || to.isMaterialized() || t.enableOldValues(force)
+		sendOldValues = to.isMaterialized() || t.enableOldValues(force)
 		return sendOldValues
 	}
 	to.enableParentEmitEach = t.enableEmitEach
 	t.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
-		// An old value is exact if it is the value last emitted.
-		knowsOldValues := sendOldValues && (to.isMaterialized() || t.hasExactOldValues())
 		isVersioned := to.versions != nil
-		omitsRepeatedTombstones := filter && !isVersioned && knowsOldValues
+		omitsRepeatedTombstones := filter && !isVersioned && sendOldValues && to.knowsEmittedRows(task)
 		// The forwarder also stores the changes if the table is materialized, and then fills in
 		// Old.
 		next := to.openForwarder(task, omitsRepeatedTombstones)

@@ -37,6 +37,7 @@ func tableFromStream[K, V any](s Stream[K, V], n *node, spec *storeSpec, o *opti
 	// that one until its tombstone arrives, whether or not it has a time to live of its own. Build
 	// then rejects lookups in it, unless it can make them skip such rows.
 	n.learnsExpiryFromTombstones = true
+	spec.isOptional = true
 	if o.versioned.ok && o.timeToLive.ok {
 		s.b.addError("TimeToLive and Versioned exclude each other")
 	}
@@ -81,7 +82,7 @@ func tableFromStream[K, V any](s Stream[K, V], n *node, spec *storeSpec, o *opti
 // rows would otherwise expire, and emit tombstones for keys that have been updated since.
 func (t Table[K, V]) markAuxiliaryIfUnread() {
 	reads := func(n *node) bool { return n != t.out.node && slices.Contains(n.stores, t.store) }
-	if !t.store.sendOldValues && !slices.ContainsFunc(t.b.nodes, reads) {
+	if !t.store.requiresOldValues && !slices.ContainsFunc(t.b.nodes, reads) {
 		t.store.auxiliaryOf = t.out.node
 	}
 }

@@ -19,6 +19,7 @@ var rowKeyHeader = []byte("__row")
 //   - byRowKey is followed by the row's key. The entry has only the row's timestamp.
 //   - byTimestamp is followed by that timestamp and the row's key. The entry has the row's value.
 type groupMembers[K, V any] struct {
+	spec   *storeSpec
 	cache  *entryCache[string, string]
 	groups serde.Serde[K]
 	values serde.Serde[V]
@@ -36,6 +37,7 @@ func openGroupMembers[K, V any](
 ) *groupMembers[K, V] {
 	cache := openEntryCache(task, spec, serde.String, serde.String, n /* owner */)
 	return &groupMembers[K, V]{
+		spec:   spec,
 		cache:  cache,
 		groups: bindForStoreKeys(cache.store, groups),
 		values: bindForStoreValues(cache.store, values),

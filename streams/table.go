@@ -1,6 +1,8 @@
 package streams
 
 import (
+	"slices"
+
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
@@ -35,7 +37,9 @@ type storeSpec struct {
 	name                string
 	changelog           bool                                // its changes are written to a changelog topic
 	timestamped         bool                                // each value is stored with a timestamp
-	sendOldValues       bool                                // a downstream operator needs old values (ST-12)
+	sendOldValues       bool                                // a downstream operator uses old values (ST-12)
+	requiresOldValues   bool                                // such an operator would add the store to get them
+	isOptional          bool                                // its table can also emit updates without it
 	emitEach            bool                                // its table emits each update at once, not at the commit
 	timeSuffixSize      int                                 // bytes of window bounds at the end of each key
 	hasReaders          bool                                // joins or processors read it, which extends retention
@@ -145,6 +149,18 @@ func requireExactOldValues[K, V any](t Table[K, V]) {
 // an update before it receives that update.
 func (t Table[K, V]) hasExactOldValues() bool { return t.supplier == nil || !t.supplier.readsAhead }
 
+// knowsEmittedRows reports whether a change without an old value shows that the table has not
+// emitted the row, or has deleted it since. An operator may then omit a needless tombstone. That is
+// not so if the old values come from a store that has missed input, for example because a later
+// version of the topology has added it.
+func (t Table[K, V]) knowsEmittedRows(task *taskrunner.Task) bool {
+	isIncomplete := func(s *storeSpec) bool { return s.isOptional && task.IsIncomplete(s.name) }
+	if t.isMaterialized() {
+		return !isIncomplete(t.store)
+	}
+	return t.hasExactOldValues() && !slices.ContainsFunc(t.backingStores(), isIncomplete)
+}
+
 // enableOldValues makes the table's changes carry old values and reports whether it succeeded. If
 // that requires materializing a table, it does so only if force is set (ST-12).
 func (t Table[K, V]) enableOldValues(force bool) bool {
@@ -158,6 +174,7 @@ func (t Table[K, V]) enableOldValues(force bool) bool {
 		t.materialize()
 	}
 	t.store.sendOldValues = true
+	t.store.requiresOldValues = t.store.requiresOldValues || force
 	return true
 }
 

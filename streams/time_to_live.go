@@ -31,7 +31,9 @@ import (
 // simulation.
 //
 // The option can be added, changed and removed for an existing store. It then applies to the
-// existing rows by their timestamps. It cannot be combined with Versioned.
+// existing rows by their timestamps. Lookups behind GroupTable or a foreign-key join may find rows
+// from before it was added until those are deleted, and tasks warn of that. It cannot be combined
+// with Versioned.
 func TimeToLive(d time.Duration, opts ...WindowOption) interface {
 	TableSourceOption
 	ToTableOption

@@ -1,6 +1,7 @@
 package streams
 
 import (
+	"errors"
 	"math"
 	"slices"
 
@@ -129,6 +130,24 @@ func withoutExpired[K, V any](
 			}
 		},
 	}
+}
+
+// warnOfUntrackedRows warns if the store result has rows that are older than the store expiry, from
+// which lookups in result learn what has expired. That happens if the time to live or the lookup is
+// added to a running application. The missing entries cannot be computed here, because the expiring
+// rows are in other tasks.
+func warnOfUntrackedRows(task *taskrunner.Task, result, expiry *storeSpec) {
+	isEmpty, err := task.Store(result.name).Empty()
+	if err != nil {
+		task.Fail("store "+result.name, err)
+		return
+	}
+	if isEmpty {
+		return
+	}
+	task.WarnIfNewlyIncomplete(expiry.name, "lookups may find expired rows until those are deleted", errors.New(
+		"the rows from before the time to live or the lookup was added have no entry in this store; if that "+
+			"matters, write them to the expiring table again or reset the application"))
 }
 
 // retainedWindows is the cache of a windowed table.

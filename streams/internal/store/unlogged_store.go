@@ -21,30 +21,31 @@ type ConsumedInput struct {
 }
 
 // ClearIfStale clears a store without a changelog unless its rows result from input. From then on,
-// the rows belong to the history next.
-func (s *Store) ClearIfStale(ctx context.Context, input ConsumedInput, next HistoryID) error {
+// the rows belong to the history next. isKept reports whether the store had the state for input.
+func (s *Store) ClearIfStale(ctx context.Context, input ConsumedInput, next HistoryID) (isKept bool, err error) {
 	s.history = next
 	if s.position == 0 {
-		return nil
+		return false, nil
 	}
 	stored, err := s.loadHistory()
 	if err != nil {
-		return err
+		return false, err
 	}
 	// Earlier versions record no history. The position alone decides then.
 	isOfOtherHistory := stored != 0 && input.History != 0 && stored != input.History
 	isOfOtherInput := input.IsSetByTool || isOfOtherHistory || s.position != input.Sum
+	isKept = !isOfOtherInput && s.storedLayout == s.layout
 	s.batch = &state.Batch{}
 	switch {
-	case isOfOtherInput || s.storedLayout != s.layout:
+	case !isKept:
 		s.manager.config.Logger.Info("clearing stale store without a changelog: it does not match the committed "+
 			"offsets, or was changed", "store", s.spec.Name, "partition", s.partition)
 		s.clear()
 	case stored == next:
-		return nil
+		return true, nil
 	}
 	s.setHistory()
-	return s.flush(ctx)
+	return isKept, s.flush(ctx)
 }
 
 // historyRowBytes is the size of a position and its history ID in the engine. The row takes the

@@ -166,7 +166,7 @@ func (t *Task) chooseMetadataEntries() (err error) {
 	if err != nil {
 		return err
 	}
-	var required, ofProcessors, unused []string
+	var required, ofProcessors, ofIncompleteStores, unused []string
 	for _, name := range slices.Sorted(maps.Keys(t.metadata)) {
 		switch {
 		case slices.Contains(t.budget.names, name): // it already has room, even if it is not used yet
@@ -174,6 +174,8 @@ func (t *Task) chooseMetadataEntries() (err error) {
 			unused = append(unused, name)
 		case strings.HasPrefix(name, retimingEntryPrefix):
 			ofProcessors = append(ofProcessors, name)
+		case isIncompleteEntry(name):
+			ofIncompleteStores = append(ofIncompleteStores, name)
 		default:
 			required = append(required, name)
 		}
@@ -189,6 +191,12 @@ func (t *Task) chooseMetadataEntries() (err error) {
 		if !t.budget.reserve(name) {
 			delete(t.metadata, name)
 			omitted = append(omitted, "the timestamps of a processor")
+		}
+	}
+	for _, name := range ofIncompleteStores {
+		if !t.budget.reserve(name) {
+			delete(t.metadata, name)
+			omitted = append(omitted, "whether a store has missed input")
 		}
 	}
 	omittedNames := t.addGeneratedNames() // of stores and topics, to detect that a change has renamed them

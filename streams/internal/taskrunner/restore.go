@@ -244,7 +244,7 @@ const progressLogInterval = 5 * time.Second
 //
 // A task commits a checkpoint of each store in its offset metadata. If that is missing, the task
 // has run without the store, which has missed updates. An auxiliary store, which is one that is
-// valid when empty, is then emptied. Any other store gets a warning.
+// valid when empty, is then emptied. Any other store gets a warning. Both are marked as incomplete.
 func (t *Task) restoreStore(ctx context.Context, s *Store, changelog cluster.Bounds, now moldau.Timestamp) error {
 	entries := committedEntries(committedByTasks(t.committed))
 	spec := s.Spec()
@@ -254,10 +254,16 @@ func (t *Task) restoreStore(ctx context.Context, s *Store, changelog cluster.Bou
 	// still has it, so the store is rightly kept: no update was processed meanwhile.
 	ownInputs := committedByTasks(t.offsetsOf(t.sub.AuxiliaryInputs[spec.Name]))
 	if hasRecords && spec.Auxiliary && s.LacksCheckpoint(committedEntries(ownInputs)) {
+		t.markIncomplete(s)
 		return s.Discard(ctx, entries, changelog, now)
 	}
 	hasCheckpoint := slices.ContainsFunc(entries, func(input []store.CommittedEntry) bool { return len(input) > 0 })
 	ranWithoutStore := spec.Changelog && hasCheckpoint && s.LacksCheckpoint(entries)
+	// Kafka Streams commits no checkpoints, so only an empty changelog shows that it had no store.
+	startsEmpty := spec.Changelog && !hasRecords && s.LacksCheckpoint(entries)
+	if (ranWithoutStore || startsEmpty) && t.consumedInput().Sum > 0 {
+		t.markIncomplete(s)
+	}
 	if ranWithoutStore && !hasRecords && !spec.Auxiliary {
 		t.worker.instance.log("new store lacks the input that was processed before", errors.New("lookups in it "+
 			"and aggregates of it miss the earlier rows; unless that is intended, reset the application"),

@@ -36,6 +36,8 @@ type Task struct {
 	// upstream task (a lane). It has only the partitions with too many lanes for the offset
 	// metadata.
 	savedLanes map[moldau.TopicPartition][]moldau.Offset
+	// newlyIncomplete has the names of the stores that the last commit has left behind its input.
+	newlyIncomplete []string
 
 	// The inputs and outputs.
 	inputs []*inputPartition

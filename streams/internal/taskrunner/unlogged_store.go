@@ -23,6 +23,21 @@ const historyEntry = "/history"
 
 // clearIfStale empties a store without a changelog unless it belongs to the committed offsets.
 func (t *Task) clearIfStale(ctx context.Context, s *Store) error {
+	input := t.consumedInput()
+	if t.metadata[historyEntry] == nil {
+		t.restoreEntry(historyEntry, t.worker.instance.newHistoryID()) // makes it an optional entry
+		// The store may keep its rows, and another owner must not give them a different ID.
+		t.commitNeeded = t.commitNeeded || !input.IsSetByTool
+	}
+	isKept, err := s.ClearIfStale(ctx, input, store.HistoryID(*t.metadata[historyEntry]))
+	if input.Sum > 0 && !isKept {
+		t.markIncomplete(s)
+	}
+	return err
+}
+
+// consumedInput describes the offsets that the task had committed when it was restored.
+func (t *Task) consumedInput() store.ConsumedInput {
 	input := store.ConsumedInput{IsSetByTool: len(committedByTasks(t.committed)) == 0}
 	for _, o := range t.committed {
 		// The task may have read beyond the offset in the records of some upstream tasks. progress
@@ -31,12 +46,7 @@ func (t *Task) clearIfStale(ctx context.Context, s *Store) error {
 		input.Sum += offsetSum(max(o.Offset, 0), progress) // -1 means no committed offset
 		input.History = max(input.History, store.HistoryID(decodeOffset(o).entries[historyEntry]))
 	}
-	if t.metadata[historyEntry] == nil {
-		t.restoreEntry(historyEntry, t.worker.instance.newHistoryID()) // makes it an optional entry
-		// The store may keep its rows, and another owner must not give them a different ID.
-		t.commitNeeded = t.commitNeeded || !input.IsSetByTool
-	}
-	return s.ClearIfStale(ctx, input, store.HistoryID(*t.metadata[historyEntry]))
+	return input
 }
 
 // newHistoryID returns a positive number that no other instance or time is likely to give.

@@ -1,0 +1,45 @@
+package taskrunner
+
+import (
+	"slices"
+	"strings"
+)
+
+// A store is incomplete if its task has processed input that the store does not reflect. An earlier
+// version of the topology did not have the store, or it has no changelog and has lost its rows. A
+// key that is absent from such a store may still have been emitted.
+//
+// Only the first task that runs with the store can tell, because it then commits the store's
+// checkpoint. So it also commits a mark, which stays until the application is reset. The mark is an
+// ordinary metadata entry, which earlier versions and Kafka Streams commit again.
+
+// incompleteEntryPrefix starts the name of the mark, and of no other entry. The value is unused.
+const incompleteEntryPrefix = "&"
+
+func incompleteEntry(store string) string { return hashedEntry(incompleteEntryPrefix, store) }
+
+func isIncompleteEntry(name string) bool { return strings.HasPrefix(name, incompleteEntryPrefix) }
+
+// IsIncomplete reports whether the named store has ever missed input of the task. Operators call it
+// when they open.
+func (t *Task) IsIncomplete(store string) bool {
+	name := incompleteEntry(store)
+	delete(t.unusedEntries, name)
+	return t.metadata[name] != nil
+}
+
+// WarnIfNewlyIncomplete logs a warning if the task is the first to run with the named store since
+// that has missed input.
+func (t *Task) WarnIfNewlyIncomplete(store, msg string, remedy error) {
+	if slices.Contains(t.newlyIncomplete, store) {
+		t.worker.instance.log(msg, remedy, "task", t.ID, "store", store)
+	}
+}
+
+// markIncomplete records that s has missed input. The mark is optional unless an operator asks for it.
+func (t *Task) markIncomplete(s *Store) {
+	name := incompleteEntry(s.Spec().Name)
+	*t.metadataEntry(name) = 0
+	t.unusedEntries[name] = true
+	t.newlyIncomplete = append(t.newlyIncomplete, s.Spec().Name)
+}
