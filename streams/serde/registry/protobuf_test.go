@@ -3,6 +3,7 @@ package registry_test
 import (
 	"context"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"testing"
 
@@ -102,9 +103,12 @@ func TestProtobufMessagesAreNotConfused(t *testing.T) {
 	lines := must(protobuf.Dynamic(client, shopMessage("acme.Order.Line")))
 	const billingLine = "\x00\x00\x00\x00\x01\x04\x00\x00"
 	const refund = "\x00\x00\x00\x00\x02\x04\x00\x02"
-	for data, want := range map[string]string{billingLine: "of package billing", refund: "is message [0 1]"} {
-		_, err := serde.Bind(lines, usersTopic).Decode([]byte(data))
+	for data, want := range map[string]string{billingLine: "of package billing", refund: "Refund or acme"} {
+		_, err := serde.Bind(registry.SkipUnknownTypes(lines), usersTopic).Decode([]byte(data))
 		expectError(t, err, want, false)
+		if errors.Is(err, serde.ErrSkip) {
+			t.Errorf("a record that may be a line is skipped: %v", err)
+		}
 	}
 	stored := serde.Bind(lines, serde.Context{Topic: "app-lines-changelog", Usage: serde.Store})
 	if _, err := stored.Decode([]byte(billingLine)); err != nil {

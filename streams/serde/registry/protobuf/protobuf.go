@@ -6,7 +6,6 @@ package protobuf
 import (
 	"errors"
 	"fmt"
-	"slices"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -131,13 +130,12 @@ func (f format[T]) Decoder(s registry.Schema, external bool) (func([]byte) (T, e
 	}
 	return func(b []byte) (v T, err error) {
 		var buffer [8]int
-		path, b, err := cutIndexes(buffer[:0], b) // never empty
+		path, b, err := cutIndexes(buffer[:0], b)
 		if err != nil {
 			return v, err
 		}
-		if !slices.Equal(path, found.path) && !slices.Equal(path, found.otherPath) {
-			return v, fmt.Errorf("%w: the data is message %v of its schema, but %s is message %v",
-				registry.ErrUnknownType, slices.Clone(path), f.descriptor.FullName(), found.path)
+		if err := found.checkPath(path, f.descriptor); err != nil {
+			return v, err
 		}
 		return f.Decode(b)
 	}, nil

@@ -88,9 +88,9 @@ func withoutMapEntries(messages []*descriptorpb.DescriptorProto) []*descriptorpb
 type location struct {
 	packageName string
 	path        []int // counted without the entry types of maps, as Confluent's Java client does
-	// otherPath counts the entry types, as other clients do. It is nil if path's way of counting
-	// leads to another message there.
-	otherPath []int
+	otherPath   []int // counted with the entry types, as other clients do
+	// rival names the message that otherPath stands for if the entry types are not counted, or is "".
+	rival string
 }
 
 // findMessage locates a message in schema s, whatever the schema's package is.
@@ -112,20 +112,38 @@ func findMessage(s registry.Schema, message protoreflect.MessageDescriptor) (loc
 		found.otherPath = append(found.otherPath, index)
 		messages = messages[index].GetNestedType()
 	}
-	if nameAt(file, found.otherPath, false /* countEntries */) != "" {
-		found.otherPath = nil
+	if !slices.Equal(found.path, found.otherPath) {
+		found.rival = nameAt(file, found.otherPath, false /* countEntries */)
 	}
 	return found, nil
 }
 
+// checkPath returns an error unless path certainly stands for message. If it may, the error is not
+// ErrUnknownType, so that the record is not skipped.
+func (l location) checkPath(path []int, message protoreflect.MessageDescriptor) error {
+	switch {
+	case slices.Equal(path, l.path):
+		return nil
+	case !slices.Equal(path, l.otherPath):
+		return fmt.Errorf("%w: the data is message %v of its schema, but %s is message %v",
+			registry.ErrUnknownType, slices.Clone(path), message.FullName(), l.path)
+	case l.rival != "":
+		return fmt.Errorf("the data is %s or %s, depending on whether its writer counts maps as nested messages; "+
+			"declare the messages before the maps", l.rival, message.FullName())
+	}
+	return nil
+}
+
 // checkPackage returns an error if the schema and the message both have a package, and those differ.
+// It is not ErrUnknownType, because the records of a renamed package must not be skipped.
 func (l location) checkPackage(message protoreflect.MessageDescriptor) error {
 	own := string(message.ParentFile().Package())
 	if own == "" || l.packageName == "" || own == l.packageName {
 		return nil
 	}
-	return fmt.Errorf("%w: the schema is of package %s, and so has no message %s",
-		registry.ErrUnknownType, l.packageName, message.FullName())
+	return fmt.Errorf("the schema is of package %s, and so has no message %s; "+
+		"generate the type from that package, or tell the types apart with registry.Union",
+		l.packageName, message.FullName())
 }
 
 // nameAt returns the full name of the message at path in file, or "". A path has the index of a
