@@ -98,8 +98,9 @@ func Partitions(n int) interface {
 }
 
 // FromLatest starts a source at the end of its topic, instead of the beginning, if the application
-// has no committed offset for it. Partitions that are added after the first start, and topics that
-// are then created and match a pattern, are read from the beginning.
+// has no committed offset for it. Partitions that are added to a topic with committed offsets are
+// read from the beginning. So is a topic that matches a pattern and is created while the application
+// runs, but not one that is created while it is stopped.
 func FromLatest() interface {
 	SourceOption
 	TableSourceOption

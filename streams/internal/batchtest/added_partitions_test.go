@@ -74,27 +74,53 @@ func TestFromLatestSkipsAllInitialPartitions(t *testing.T) {
 	r.expectForwarded("")
 }
 
-func TestFromLatestReadsTopicsCreatedWhileStopped(t *testing.T) {
-	t.Parallel()
-	forward := func(pattern string) *streams.Builder {
-		b := streams.NewBuilder()
-		streams.SourcePattern(b, pattern, serde.String, serde.String, streams.FromLatest()).To("out")
-		return b
-	}
-	r := newTextRun(t, 1)
-	r.put("other", 0, minute(0), "old")
-	r.start(1, build(t, forward("in.*")).Plan(), textConfig())
-	r.settle()
-	r.createTopic("in-new", 2)
-	r.put("in-new", 0, minute(1), "a")
-	r.put("in-new", 1, minute(1), "b")
-	r.deploy(forward("in.*"))
-	r.settle()
-	r.expectForwarded("a b")
+func forwardFromLatest(pattern string) *streams.Builder {
+	b := streams.NewBuilder()
+	streams.SourcePattern(b, pattern, serde.String, serde.String, streams.FromLatest()).To("out")
+	return b
+}
 
-	r.deploy(forward("in.*|other")) // this topic is not new
+func TestFromLatestSkipsWiderTopicThatIsNewToTheSource(t *testing.T) {
+	t.Parallel()
+	named := streams.NewBuilder()
+	textSource(named, "in").To("out")
+	for _, before := range []*streams.Builder{named, forwardFromLatest("in")} {
+		r := newTextRun(t, 1)
+		r.createTopic("in-big", 3)
+		for p := range 3 {
+			r.put("in-big", p, minute(0), "old")
+		}
+		r.start(1, build(t, before).Plan(), textConfig())
+		r.settle()
+		r.put("in", 0, minute(1), "a")
+		r.settle()
+		r.deploy(forwardFromLatest("in.*"))
+		r.settle()
+		r.expectForwarded("a")
+
+		r.cluster.Grow("in", 1) // it is still narrower than the other topic
+		r.put("in", 1, minute(2), "b")
+		r.deploy(forwardFromLatest("in.*"))
+		r.settle()
+		r.expectForwarded("a b")
+	}
+}
+
+func TestFromLatestSkipsTopicWhoseOffsetsWereDeleted(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	r.start(1, build(t, forwardFromLatest("in|other")).Plan(), textConfig())
 	r.settle()
-	r.expectForwarded("a b")
+	r.put("in", 0, minute(0), "a")
+	r.put("other", 0, minute(0), "backlog")
+	r.cluster.EditOffsets(application, func(o *cluster.Offset) {
+		if o.Topic == "other" {
+			o.Offset = -1
+		}
+	})
+	r.deploy(forwardFromLatest("in|other"))
+	r.settle()
+	r.expectForwarded("a")
 }
 
 // expectRefusal restarts the first instance, which must fail with an error that contains want.

@@ -9,9 +9,9 @@ import (
 
 // committedState is the state that the previous owners of some tasks committed to the cluster.
 type committedState struct {
-	offsets     map[moldau.TopicPartition]cluster.Offset // of the inputs
-	changelogs  partitionBounds
-	firstStarts map[string]firstStart // of the sources with Source.Latest
+	offsets           map[moldau.TopicPartition]cluster.Offset // of the inputs
+	changelogs        partitionBounds
+	initialPartitions map[string]int32 // of the topics of sources with Source.Latest
 }
 
 // fetchCommittedState fetches the input offsets and changelog bounds of tasks. It batches the
@@ -38,7 +38,7 @@ func (i *Instance) fetchCommittedState(ctx context.Context, tasks []TaskID) (com
 	for _, o := range offsets {
 		result.offsets[o.TopicPartition] = o
 	}
-	result.firstStarts, err = i.fetchFirstStarts(ctx)
+	result.initialPartitions, err = i.fetchInitialPartitions(ctx)
 	if err != nil {
 		return committedState{}, err
 	}

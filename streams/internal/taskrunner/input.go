@@ -11,14 +11,14 @@ import (
 // inputPartition is a partition that a task reads. Values for the offset metadata have the type
 // Timestamp, whatever they mean.
 type inputPartition struct {
-	source     Source     // source.Flow identifies it, and says how its records are ordered with others
-	firstStart firstStart // only if source.Latest is set
-	queue      *queue
-	newHandler func(topic string) SourceHandler
-	prefetch   func(keys [][]byte) error // loads the state of a batch's keys; may be nil
-	keys       [][]byte                  // scratch
-	codecs     record.Codecs
-	position   moldau.Offset // the offset to commit: all earlier records are processed
+	source            Source // source.Flow identifies it, and says how its records are ordered with others
+	initialPartitions int32  // of its topic; only if source.Latest is set
+	queue             *queue
+	newHandler        func(topic string) SourceHandler
+	prefetch          func(keys [][]byte) error // loads the state of a batch's keys; may be nil
+	keys              [][]byte                  // scratch
+	codecs            record.Codecs
+	position          moldau.Offset // the offset to commit: all earlier records are processed
 	// epoch is committed with position. It is the leader epoch of the last processed record, or of a
 	// later record. A broker with a lower epoch is a deposed leader.
 	epoch             ident.LeaderEpoch

@@ -3,47 +3,31 @@ package taskrunner
 import (
 	"cmp"
 	"context"
-	"slices"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/offsetmeta"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
-// A source with Source.Latest skips the records that precede the application's first start. All
-// records of a partition that was added later are new, so it is read from its start. A missing
-// offset does not tell the two apart, because tasks make their first commits at different times.
-// Each offset of such a source therefore says how many partitions it had at the first start.
+// A source with Source.Latest skips the records that a topic has when the application first reads
+// it. All records of a partition that was added later are new, so it is read from its start. A
+// missing offset does not tell the two apart, because tasks make their first commits at different
+// times. Each offset of such a source therefore says how many partitions its topic had at first. A
+// topic without any offset starts anew.
 
-// firstStartEntry holds an encoded firstStart.
-const firstStartEntry = partitionEntryPrefix + "b"
+// initialPartitionsEntry holds that partition count.
+const initialPartitionsEntry = partitionEntryPrefix + "b"
 
-// firstStart describes a source at the time when the application first read it.
-type firstStart struct {
-	source     uint32 // a hash of the topic's name or of the pattern, because another pattern starts anew
-	partitions int32  // the largest partition count among its topics
-}
-
-func (s firstStart) encode() moldau.Timestamp {
-	return moldau.Timestamp(s.source)<<32 | moldau.Timestamp(s.partitions)
-}
-
-func decodeFirstStart(e entries) (_ firstStart, exists bool) {
-	value, exists := e[firstStartEntry]
-	return firstStart{source: uint32(value >> 32), partitions: int32(value)}, exists
-}
-
-// fetchFirstStarts returns the firstStart of each source with Source.Latest, by Source.Topic.
-func (i *Instance) fetchFirstStarts(ctx context.Context) (map[string]firstStart, error) {
-	var sources []Source
+// fetchInitialPartitions returns that count for each topic of the sources with Source.Latest.
+func (i *Instance) fetchInitialPartitions(ctx context.Context) (map[string]int32, error) {
+	var topics []string
 	for _, sub := range i.plan.Subs {
 		for _, source := range sub.Sources {
 			if source.Latest {
-				sources = append(sources, source)
+				topics = append(topics, i.topicsOf(source)...)
 			}
 		}
 	}
-	if len(sources) == 0 {
+	if len(topics) == 0 {
 		return nil, nil
 	}
 	var offsets []cluster.Offset
@@ -55,49 +39,36 @@ func (i *Instance) fetchFirstStarts(ctx context.Context) (map[string]firstStart,
 		return nil, err
 	}
 	decoded := decodeOffsets(offsets)
-	starts := make(map[string]firstStart)
-	for _, source := range sources {
-		starts[source.Topic] = i.findFirstStart(source, decoded)
+	counts := make(map[string]int32)
+	for _, topic := range topics {
+		counts[topic] = i.findInitialPartitions(topic, decoded)
 	}
-	return starts, nil
+	return counts, nil
 }
 
-// findFirstStart describes the source as it is now if no task has committed an offset for it.
-func (i *Instance) findFirstStart(source Source, offsets []committedOffset) firstStart {
-	hash := offsetmeta.HashTopicName(source.Topic)
-	topics := i.topicsOf(source)
-	var recorded, inferred, current int32
+// findInitialPartitions returns the current count if no task has committed an offset for the topic.
+func (i *Instance) findInitialPartitions(topic string, offsets []committedOffset) int32 {
+	var recorded, inferred int32
 	for _, o := range offsets {
 		_, isOfThisLibrary := o.entries[offsetmeta.MarkerEntry]
-		if !isOfThisLibrary || !slices.Contains(topics, o.Topic) {
+		if !isOfThisLibrary || o.Topic != topic {
 			continue
 		}
-		start, exists := decodeFirstStart(o.entries)
+		count := int32(o.entries[initialPartitionsEntry])
 		switch {
-		case !exists: // an earlier version has committed the offset
+		case count == 0: // an earlier version, or a source without Source.Latest, has committed it
 			inferred = max(inferred, o.Partition+1)
-		case start.source == hash && (recorded == 0 || start.partitions < recorded):
-			recorded = start.partitions
+		case recorded == 0 || count < recorded:
+			recorded = count
 		}
 	}
-	for _, topic := range topics {
-		n, _ := i.cachedPartitionCount(topic)
-		current = max(current, n)
-	}
-	return firstStart{source: hash, partitions: cmp.Or(recorded, inferred, current)}
+	current, _ := i.cachedPartitionCount(topic)
+	return cmp.Or(recorded, inferred, current)
 }
 
-// wasAddedAfterFirstStart reports whether an input that has no offset is newer than the
-// application's first start.
-func (t *Task) wasAddedAfterFirstStart(in *inputPartition) bool {
+// wasAddedLater reports whether an input was added after the application first read its topic, or
+// while this instance was running.
+func (t *Task) wasAddedLater(in *inputPartition) bool {
 	p := in.queue.TopicPartition
-	if p.Partition >= in.firstStart.partitions || t.worker.instance.wasAddedSinceStart(p) {
-		return true
-	}
-	// A task commits all its inputs together. If it has committed another topic of the pattern, this
-	// one did not exist then.
-	return slices.ContainsFunc(decodeOffsets(t.committed), func(o committedOffset) bool {
-		start, exists := decodeFirstStart(o.entries)
-		return exists && start.source == in.firstStart.source
-	})
+	return p.Partition >= in.initialPartitions || t.worker.instance.wasAddedSinceStart(p)
 }

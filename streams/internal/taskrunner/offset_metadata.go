@@ -102,7 +102,7 @@ func maxPartitionBytes(source Source, lanes int) int {
 	// timestamps that leap ahead may use this room.
 	n += idlenessEntries * entryBytes(emptySinceEntry)
 	if source.Latest {
-		n += entryBytes(firstStartEntry)
+		n += entryBytes(initialPartitionsEntry)
 	}
 	return n + maxCommittedProducers*(entryBytes(producerEntryPrefix)+maxUpstreamSinkBytes)
 }
@@ -235,7 +235,7 @@ func (p *inputPartition) prepareMetadata(ofTask map[string]*moldau.Timestamp, op
 		all[name] = *at
 	}
 	if p.source.Latest {
-		all[firstStartEntry] = p.firstStart.encode()
+		all[initialPartitionsEntry] = moldau.Timestamp(p.initialPartitions)
 	}
 	if p.source.Internal {
 		p.addLaneEntries(all) // the read positions, if they are too many for inputProgress.lanes

@@ -101,13 +101,13 @@ func (t *Task) close() error {
 
 // seek positions an input at its committed offset and restores its times from the metadata. Without
 // such an offset, the source decides between the start and the end of the partition. A partition
-// that was added after the application's first start is always read from its start, because all
-// its records are new.
+// that was added after the application first read its topic is always read from its start, because
+// all its records are new.
 func (t *Task) seek(p *inputPartition, bounds cluster.Bounds) {
 	i := t.worker.instance
 	from := cluster.At(p.queue.TopicPartition, bounds.LogStart)
-	p.firstStart = t.firstStarts[p.source.Topic]
-	if p.source.Latest && !t.wasAddedAfterFirstStart(p) {
+	p.initialPartitions = t.initialPartitions[p.queue.Topic]
+	if p.source.Latest && !t.wasAddedLater(p) {
 		from.Offset = bounds.LastStable
 	}
 	p.time = moldau.NoTimestamp
@@ -129,9 +129,9 @@ func (t *Task) seek(p *inputPartition, bounds cluster.Bounds) {
 	p.topologyVersion = topologyVersionOf(committed)
 	p.dependentSinks = i.plan.dependentSinksOf(p.source.Flow)
 	// Commit a "latest" start position at once, because the task's next owner would see a different
-	// log end. An offset that lacks the current firstStart is committed again.
-	lacksFirstStart := committed.get(firstStartEntry) != p.firstStart.encode()
-	t.commitNeeded = t.commitNeeded || (p.source.Latest && lacksFirstStart)
+	// log end. An offset that lacks the initial partition count is committed again.
+	lacksCount := committed.get(initialPartitionsEntry) != moldau.Timestamp(p.initialPartitions)
+	t.commitNeeded = t.commitNeeded || (p.source.Latest && lacksCount)
 	p.position = from.Offset
 	p.epoch = from.Epoch
 	// recent normally has the timestamps of the last two records. They start at floor, the time

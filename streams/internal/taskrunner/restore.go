@@ -197,14 +197,14 @@ func (w *Worker) restoreTask(
 	ctx context.Context, id TaskID, prior committedState, now moldau.Timestamp,
 ) (*Task, error) {
 	t := &Task{
-		ID:            id,
-		worker:        w,
-		sub:           &w.instance.plan.Subs[id.Sub],
-		StreamTime:    moldau.NoTimestamp,
-		firstStarts:   prior.firstStarts,
-		singletons:    make(map[any]any),                  // what operators create once per task
-		metadata:      make(map[string]*moldau.Timestamp), // the named values (entries) in the offset metadata
-		unusedEntries: make(map[string]bool),              // those for which no operator has asked yet
+		ID:                id,
+		worker:            w,
+		sub:               &w.instance.plan.Subs[id.Sub],
+		StreamTime:        moldau.NoTimestamp,
+		initialPartitions: prior.initialPartitions,
+		singletons:        make(map[any]any),                  // what operators create once per task
+		metadata:          make(map[string]*moldau.Timestamp), // the named values (entries) in the offset metadata
+		unusedEntries:     make(map[string]bool),              // those for which no operator has asked yet
 	}
 	for _, p := range w.instance.inputs([]TaskID{id}) {
 		if o, ok := prior.offsets[p]; ok {

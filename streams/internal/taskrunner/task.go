@@ -30,8 +30,8 @@ type Task struct {
 	// fields.
 	committed []cluster.Offset // the group's offsets of the inputs
 	bounds    partitionBounds  // of the inputs, at the end of the restore
-	// firstStarts says which partitions are new to each source with Source.Latest.
-	firstStarts map[string]firstStart
+	// initialPartitions says which partitions are new to each topic of a source with Source.Latest.
+	initialPartitions map[string]int32
 	// savedLanes says how far the task had read beyond the committed offset in the records of each
 	// upstream task (a lane). It has only the partitions with too many lanes for the offset
 	// metadata.
