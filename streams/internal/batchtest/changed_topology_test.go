@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/moldau/moldau/internal/proto/offsetmeta"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
@@ -33,42 +34,78 @@ func (r textRun) expectRefused(b *streams.Builder, want string) {
 	}
 }
 
+const removedTopic = "app-r-repartition"
+
+// forwarding returns a topology without state, which has removedTopic if isRepartitioned is set.
+func forwarding(isRepartitioned bool) *streams.Builder {
+	b := streams.NewBuilder()
+	in := textSource(b, "in")
+	if isRepartitioned {
+		in = in.Repartition(streams.Named("r"))
+	}
+	in.To("out")
+	return b
+}
+
+// stopWithUnprocessedRecord returns a stopped run that has processed only the first of two records in
+// removedTopic.
+func stopWithUnprocessedRecord(t *testing.T) textRun {
+	r := newTextRun(t, 1)
+	r.start(1, build(t, forwarding(true)).Plan(), textConfig())
+	r.put("in", 0, minute(0), "a")
+	r.settle()
+	r.instances[0].stalledTopic = removedTopic
+	r.put("in", 0, minute(0), "b")
+	r.settle()
+	r.instances[0].kill()
+	r.instances[0].stalledTopic = ""
+	return r
+}
+
+func TestRemovedTopicIsCheckedIfItsOffsetsLackTheMark(t *testing.T) {
+	t.Parallel()
+	for name, edit := range map[string]func(metadata string) string{
+		"moved": offsetmeta.Move,
+		"earlier version": func(metadata string) string {
+			decoded := string(offsetmeta.Decode(metadata))
+			renamed := strings.Replace(decoded, "\x02"+offsetmeta.RepartitionEntry, "\x02~_", 1)
+			return offsetmeta.Encode([]byte(renamed))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := stopWithUnprocessedRecord(t)
+			r.cluster.EditOffsets(application, func(o *cluster.Offset) {
+				if o.Topic == removedTopic {
+					o.Metadata = edit(o.Metadata)
+				}
+			})
+			r.expectRefused(forwarding(false), "internal topic "+removedTopic)
+		})
+	}
+}
+
 func TestRepartitionTopicWithRecordsCannotBeRemoved(t *testing.T) {
 	t.Parallel()
-	const topic = "app-r-repartition"
-	direct := func() *streams.Builder {
-		b := streams.NewBuilder()
-		textSource(b, "in").To("out")
-		return b
-	}
 	for _, remedy := range []string{"drain", "delete"} {
 		t.Run(remedy, func(t *testing.T) {
-			b := streams.NewBuilder()
-			textSource(b, "in").Repartition(streams.Named("r")).To("out")
-			r := newTextRun(t, 1)
-			r.start(1, build(t, b).Plan(), textConfig())
-			r.instances[0].stalledTopic = topic
-			r.put("in", 0, minute(0), "a")
-			r.settle()
-			r.instances[0].kill()
-			r.instances[0].stalledTopic = ""
-			r.expectRefused(direct(), topic+", which has unprocessed records")
+			r := stopWithUnprocessedRecord(t)
+			r.expectRefused(forwarding(false), removedTopic+", which has unprocessed records")
 
 			if remedy == "drain" {
-				r.deploy(b)
+				r.deploy(forwarding(true))
 				r.settle()
 			} else {
 				// The topic is also found if its reader has never committed.
 				r.cluster.EditOffsets(application, func(o *cluster.Offset) {
-					if o.Topic == topic {
+					if o.Topic == removedTopic {
 						o.Offset = -1
 						o.Metadata = ""
 					}
 				})
-				r.expectRefused(direct(), topic+", which has unprocessed records")
-				r.cluster.DeleteTopic(topic)
+				r.expectRefused(forwarding(false), removedTopic+", which has unprocessed records")
+				r.cluster.DeleteTopic(removedTopic)
 			}
-			r.deploy(direct())
+			r.deploy(forwarding(false))
 			r.settle()
 		})
 	}

@@ -120,19 +120,20 @@ func (i *Instance) removedTopics(ctx context.Context, offsets []committedOffset)
 	isChanged := i.plan.topologyVersionAfter(offsets, 0 /* partitions */).number != newest.number
 	used := i.usedTopics()
 	removed := make(map[string]bool)
-	hasOffsets := make(map[string]bool)
 	for _, o := range offsets {
-		hasOffsets[o.Topic] = true
 		version := topologyVersionOf(o.entries)
 		isOutdated := !isChanged || (version.number > 0 && version.hash != newest.hash)
-		isOwn := o.entries[offsetmeta.RepartitionEntry] == moldau.Timestamp(offsetmeta.HashTopicName(o.Topic))
+		isMarked := o.entries[offsetmeta.RepartitionEntry] == moldau.Timestamp(offsetmeta.HashTopicName(o.Topic))
+		// Earlier versions do not commit the mark, and it is dropped if the metadata has no room.
+		isOwn := isMarked || (version.number > 0 && streamstopic.FitsOnly(i.config.Application, o.Topic))
 		isDetour := strings.HasSuffix(o.Topic, DetourTopicSuffix)
 		mustBeDrained := isDetour || (isOwn && !isOutdated)
 		if mustBeDrained && !used[o.Topic] {
 			removed[o.Topic] = true
 		}
 	}
-	// The offsets do not name a topic whose readers have never committed.
+	// The offsets do not reveal a topic whose readers have never committed, or whose offsets a tool
+	// has replaced.
 	_, haveAllTasksCommitted := offsetsOfNewestTopology(offsets)
 	if isChanged && newest.number > 0 && !haveAllTasksCommitted {
 		ctx, cancel := context.WithTimeout(ctx, optionalRequestTimeout)
@@ -143,12 +144,17 @@ func (i *Instance) removedTopics(ctx context.Context, offsets []committedOffset)
 		}
 		for _, topic := range unused {
 			isOwn := streamstopic.FitsOnly(i.config.Application, topic)
-			if isOwn && !hasOffsets[topic] && !strings.HasSuffix(topic, changelogSuffix) {
+			if isOwn && !hasTaskOffset(offsets, topic) && !strings.HasSuffix(topic, changelogSuffix) {
 				removed[topic] = true
 			}
 		}
 	}
 	return slices.Sorted(maps.Keys(removed))
+}
+
+// hasTaskOffset reports whether an offset of the topic has the metadata that a task commits.
+func hasTaskOffset(offsets []committedOffset, topic string) bool {
+	return slices.ContainsFunc(offsets, func(o committedOffset) bool { return o.Topic == topic && len(o.entries) > 0 })
 }
 
 // boundsOfTopics returns the bounds of all partitions of those topics that exist.
