@@ -102,7 +102,7 @@ func TestRepartitionTopicWithRecordsCannotBeRemoved(t *testing.T) {
 						o.Metadata = ""
 					}
 				})
-				r.expectRefused(forwarding(false), removedTopic+", which has unprocessed records")
+				r.expectRefused(forwarding(false), "if an older version has left it behind")
 				r.cluster.DeleteTopic(removedTopic)
 			}
 			r.deploy(forwarding(false))

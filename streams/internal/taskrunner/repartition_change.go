@@ -103,11 +103,17 @@ func (i *Instance) checkRemovedTopicsAreDrained(ctx context.Context, offsets []c
 		if err != nil {
 			return err
 		}
-		if hasRecords {
-			return fmt.Errorf("the topology no longer reads the internal topic %s, which has unprocessed records: "+
-				"to keep them, pause the producers and let the previous version process all input; to drop them, "+
-				"delete the topic", b.Topic)
+		if !hasRecords {
+			continue
 		}
+		if !hasTaskOffset(offsets, b.Topic) {
+			return fmt.Errorf("the topology does not read the internal topic %s, which has records but no offsets "+
+				"that a task has committed: if an older version has left it behind, delete the topic; if the "+
+				"previous version reads it, pause the producers and let that version process all input", b.Topic)
+		}
+		return fmt.Errorf("the topology no longer reads the internal topic %s, which has unprocessed records: "+
+			"to keep them, pause the producers and let the previous version process all input; to drop them, "+
+			"delete the topic", b.Topic)
 	}
 	return nil
 }
