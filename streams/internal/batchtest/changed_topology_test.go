@@ -8,6 +8,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/offsetmeta"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/internal/cluster"
+	"github.com/moldau/moldau/streams/internal/logtest"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
@@ -109,6 +110,21 @@ func TestRepartitionTopicWithRecordsCannotBeRemoved(t *testing.T) {
 			r.settle()
 		})
 	}
+}
+
+func TestStartWaitsForTransactionInRemovedTopic(t *testing.T) {
+	t.Parallel()
+	r := stopWithUnprocessedRecord(t)
+	i := r.instances[0]
+	i.longerTopic = removedTopic // its high watermark is above its last stable offset
+	config := i.config
+	config.Logger = logtest.To(func(msg string, _ error) {
+		if strings.Contains(msg, "waiting for a transaction") {
+			i.longerTopic = ""
+			r.expectRestart() // the previous version commits an offset after the last record
+		}
+	})
+	i.check(taskrunner.New(i, build(t, forwarding(false)).Plan(), config).StartManual(t.Context()))
 }
 
 func TestStoreCannotGainOrLoseItsRepartitionTopic(t *testing.T) {

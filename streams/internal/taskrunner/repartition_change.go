@@ -2,6 +2,7 @@ package taskrunner
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -90,12 +91,21 @@ func (i *Instance) checkStoreKeepsInput(
 // checkRemovedTopicsAreDrained returns an error if the plan no longer has a repartition topic whose
 // records have not all been processed.
 func (i *Instance) checkRemovedTopicsAreDrained(ctx context.Context, offsets []committedOffset) error {
-	bounds, err := i.boundsOfTopics(ctx, i.removedTopics(ctx, offsets))
+	bounds, err := i.awaitStableBounds(ctx, i.removedTopics(ctx, offsets))
+	if err != nil || len(bounds) == 0 {
+		return err
+	}
+	// The last transaction of a reader may have ended since, or may still have pending offsets.
+	var stable []cluster.Offset
+	err = i.retry(ctx, func() (err error) {
+		stable, err = i.cluster.Offsets(ctx, i.config.Application, cluster.PartitionsOf(bounds))
+		return err
+	})
 	if err != nil {
 		return err
 	}
 	committed := make(map[moldau.TopicPartition]moldau.Offset)
-	for _, o := range offsets {
+	for _, o := range stable {
 		committed[o.TopicPartition] = o.Offset
 	}
 	for _, b := range bounds {
@@ -106,7 +116,7 @@ func (i *Instance) checkRemovedTopicsAreDrained(ctx context.Context, offsets []c
 		if !hasRecords {
 			continue
 		}
-		if !hasTaskOffset(offsets, b.Topic) {
+		if !hasTaskOffset(decodeOffsets(stable), b.Topic) {
 			return fmt.Errorf("the topology does not read the internal topic %s, which has records but no offsets "+
 				"that a task has committed: if an older version has left it behind, delete the topic; if the "+
 				"previous version reads it, pause the producers and let that version process all input", b.Topic)
@@ -163,6 +173,32 @@ func hasTaskOffset(offsets []committedOffset, topic string) bool {
 	return slices.ContainsFunc(offsets, func(o committedOffset) bool { return o.Topic == topic && len(o.entries) > 0 })
 }
 
+// awaitStableBounds is like boundsOfTopics, but waits until no partition has an open transaction.
+// Such a transaction may still commit, and hides the records that follow it.
+func (i *Instance) awaitStableBounds(ctx context.Context, topics []string) ([]cluster.Bounds, error) {
+	isLogged := false
+	for {
+		bounds, err := i.boundsOfTopics(ctx, topics)
+		if err != nil {
+			return nil, err
+		}
+		at := slices.IndexFunc(bounds, func(b cluster.Bounds) bool { return b.LastStable < b.HighWatermark })
+		if at < 0 {
+			return bounds, nil
+		}
+		if !isLogged {
+			isLogged = true
+			hint := errors.New("stop all instances of the previous version; " +
+				"the brokers abort the transaction of a crashed one when it times out")
+			i.log("waiting for a transaction in an internal topic that the topology no longer reads", hint,
+				"partition", bounds[at].TopicPartition)
+		}
+		if err := backoff(ctx); err != nil {
+			return nil, err
+		}
+	}
+}
+
 // boundsOfTopics returns the bounds of all partitions of those topics that exist.
 func (i *Instance) boundsOfTopics(ctx context.Context, topics []string) ([]cluster.Bounds, error) {
 	if len(topics) == 0 {
@@ -186,11 +222,10 @@ func (i *Instance) boundsOfTopics(ctx context.Context, topics []string) ([]clust
 	return bounds, err
 }
 
-// hasRecordsFrom reports whether a partition may have committed records at or after an offset.
-// Transaction markers and aborted records do not count. An open transaction does, because it may
-// commit, and hides the records that follow it.
+// hasRecordsFrom reports whether a partition has committed records at or after an offset.
+// Transaction markers and aborted records do not count.
 func (i *Instance) hasRecordsFrom(ctx context.Context, b cluster.Bounds, from moldau.Offset) (bool, error) {
-	hasRecords := b.LastStable < b.HighWatermark
+	hasRecords := false
 	at := cluster.At(b.TopicPartition, max(from, b.LogStart))
 	for !hasRecords && at.Offset < b.LastStable {
 		err := i.retry(ctx, func() error {
