@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moldau/moldau/internal/proto/offsetmeta"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/logtest"
@@ -168,4 +169,29 @@ func TestOnlyCopartitionedTopicReplacesTheLastOne(t *testing.T) {
 	r.advance(time.Minute)
 	r.sendMinutes("in-new")
 	r.expectCounted(8)
+}
+
+// The task behind the repartition topic stays open while the topics of the pattern change.
+func TestDeletedTopicLeavesTheCheckpoint(t *testing.T) {
+	t.Parallel()
+	r := startPatternRun(t, byValue, 0)
+	entry := fmt.Sprintf("%s%08x", offsetmeta.CommittedTopicPrefix, offsetmeta.HashTopicName("in-new"))
+	expectEntry := func(want bool) {
+		t.Helper()
+		r.advance(time.Minute)
+		r.sendMinutes("in")
+		offsets, err := r.cluster.AllOffsets(t.Context(), application)
+		r.must(err)
+		got := false
+		for _, o := range offsets {
+			got = got || strings.Contains(string(offsetmeta.Decode(o.Metadata)), entry)
+		}
+		if got != want {
+			t.Errorf("the topic has an entry: %t, want %t", got, want)
+		}
+	}
+	r.createTopic("in-new", 1)
+	expectEntry(true)
+	r.cluster.DeleteTopic("in-new")
+	expectEntry(false)
 }

@@ -202,12 +202,28 @@ func (t *Task) fitTopicEntries() {
 		return
 	}
 	counts := t.worker.instance.topicsFeedingState()
+	t.dropOtherTopicEntries(counts)
 	for _, topic := range slices.Sorted(maps.Keys(counts)) {
 		if !t.budget.reserveOptional(topicEntry(topic)) {
 			delete(counts, topic)
 		}
 	}
 	t.checkpoint.uncommitted = counts
+}
+
+// dropOtherTopicEntries drops the entries of the topics that are not in counts. Those are topics of
+// a pattern that were deleted while the task was open.
+func (t *Task) dropOtherTopicEntries(counts map[string]int32) {
+	isCurrent := make(map[string]bool)
+	for topic := range counts {
+		isCurrent[topicEntry(topic)] = true
+	}
+	for name := range t.budget.hasRoom {
+		if strings.HasPrefix(name, topicEntryPrefix) && !isCurrent[name] {
+			t.budget.releaseOptional(name)
+			delete(t.metadata, name)
+		}
+	}
 }
 
 // fitCommitEntry decides whether the task commits a commitEntry. Without transactions, a commit may
@@ -310,7 +326,7 @@ func (q *queue) topicID() ident.TopicID {
 func (w *Worker) recordCommittedTopics() {
 	growths := w.instance.outputGrowths.Load()
 	for _, t := range w.tasks {
-		if t.checkpoint.growths != growths { // a task stays open if only upstream tasks gain inputs
+		if t.checkpoint.growths != growths { // a task stays open if only upstream tasks gain or lose inputs
 			t.fitTopicEntries()
 		}
 	}

@@ -132,7 +132,8 @@ type Instance struct {
 	// upstream task, to merge them by timestamp. They share a memory limit.
 	splitPartitions atomic.Int64
 	areTopicsReady  atomic.Bool // all topics exist with known partition counts, which queries need
-	// outputGrowths counts the times that an input or output topic has gained partitions.
+	// outputGrowths counts the times that an input or output topic has gained partitions, or that a
+	// pattern has gained or lost a topic.
 	outputGrowths atomic.Int64
 	shared        sync.Map       // for package streams, such as the stores found with misplaced keys
 	watermarks    watermarkBoard // of the open tasks, for the status and the metrics

@@ -133,6 +133,13 @@ func (b *metadataBudget) reserveOptional(names ...string) bool {
 	return hasRoom
 }
 
+// releaseOptional undoes reserveOptional for a single entry.
+func (b *metadataBudget) releaseOptional(name string) {
+	delete(b.hasRoom, name)
+	b.names = slices.DeleteFunc(b.names, func(other string) bool { return other == name })
+	b.optional = slices.DeleteFunc(b.optional, func(names optionalEntries) bool { return names[0] == name })
+}
+
 // dropOptionalToAvoidPacking removes the least important optional entries from e, if the metadata
 // then need not be packed. A budget cannot decide that, because it reserves room for entries that
 // most commits do not have.

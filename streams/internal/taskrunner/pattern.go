@@ -178,6 +178,7 @@ func (i *Instance) dropDeletedTopics(counts map[string]int32) (dropped bool) {
 		i.log("stopped reading a deleted topic", nil, "topic", topic)
 	}
 	if len(gone) > 0 {
+		i.outputGrowths.Add(1) // tells the workers to drop the topic entries
 		i.tasks = i.allTasks()
 	}
 	return len(gone) > 0
