@@ -1,9 +1,11 @@
 package batchtest
 
 import (
+	"context"
 	"testing"
 
 	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
 func TestStartCorrectsUnsafeConfigs(t *testing.T) {
@@ -28,4 +30,30 @@ func TestStartCorrectsUnsafeConfigs(t *testing.T) {
 			t.Errorf("%s=%s became %s with the error %v, want %s", c.key, c.value, got, err, c.want)
 		}
 	}
+}
+
+// hungConfigs is a client whose requests to change configs never get a response.
+type hungConfigs struct{ *instance }
+
+func (c hungConfigs) SetConfigs(ctx context.Context, _ string, _ map[string]string) error {
+	if _, hasDeadline := ctx.Deadline(); !hasDeadline {
+		c.t.Fatal("the request would wait forever")
+	}
+	return context.DeadlineExceeded
+}
+
+func TestStartDoesNotWaitForeverToCorrectConfigs(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("the request is retried until it times out")
+	}
+	b := streams.NewBuilder()
+	byKey(textSource(b, "in")).Count(streams.Materialized("counts"))
+	r := newTextRun(t, 1)
+	r.start(1, build(t, b).Plan(), textConfig())
+	unsafe := map[string]string{"unclean.leader.election.enable": "true"}
+	r.must(r.cluster.SetConfigs(t.Context(), application+"-counts-changelog", unsafe))
+	i := r.instances[0]
+	i.kill()
+	i.check(taskrunner.New(hungConfigs{i}, i.plan, i.config).StartManual(t.Context()))
 }

@@ -193,7 +193,9 @@ func (i *Instance) correctUnsafeConfigs(ctx context.Context, current map[string]
 		if len(changes) == 0 {
 			continue
 		}
-		err := i.retry(ctx, func() error { return i.cluster.SetConfigs(ctx, topic, changes) })
+		limited, cancel := context.WithTimeout(ctx, optionalRequestTimeout)
+		err := i.retry(limited, func() error { return i.cluster.SetConfigs(limited, topic, changes) })
+		cancel()
 		if err != nil {
 			i.log("cannot correct configs of an internal topic that could lose data", err,
 				"topic", topic, "configs", changes)
