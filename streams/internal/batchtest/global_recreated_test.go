@@ -1,8 +1,10 @@
 package batchtest
 
 import (
+	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/moldau/moldau/internal/proto/offsetmeta"
 	"github.com/moldau/moldau/streams"
@@ -65,5 +67,23 @@ func TestRecreatedGlobalTopicMustBeAccepted(t *testing.T) {
 		mustRestart()
 		r.expectCounted(2 + round)
 		mustRestart()
+	}
+}
+
+func TestGlobalMismatchNamesTheApplication(t *testing.T) {
+	t.Parallel()
+	b := streams.NewBuilder()
+	table := streams.GlobalTableSource(b, "other", serde.String, serde.String)
+	first := func(a, _ string) string { return a }
+	streams.JoinGlobal(textSource(b, "in"), table, first, first).To("out")
+	r := newTextRun(t, 1)
+	r.put("other", 0, minute(0), "a")
+	r.start(1, build(t, b).Plan(), textConfig())
+	r.settle()
+	r.cluster.DeleteTopic("other")
+	r.createTopic("other", 1)
+	err := r.instances[0].runner.RunUntilIdle(fixedTime().Add(time.Minute))
+	if want := "`moldau streams accept app --global-tables`"; !strings.Contains(fmt.Sprint(err), want) {
+		t.Errorf("the error is %v, want %s", err, want)
 	}
 }

@@ -14,15 +14,16 @@ import (
 // or has missed records. As in Kafka Streams, a later start rebuilds the table. Tasks would
 // otherwise join with outdated or missing rows while it is read again.
 type globalMismatchError struct {
-	at     cluster.Position
-	reason string
+	application string
+	at          cluster.Position
+	reason      string
 }
 
 func (e *globalMismatchError) Error() string {
 	return fmt.Sprintf("the global table of topic %s no longer matches it: partition %d cannot continue at offset %d, "+
 		"because %s. Start the application again once the topic has its records, which rebuilds the table. "+
-		"If the topic was recreated, first run `moldau streams accept --global-tables`",
-		e.at.Topic, e.at.Partition, e.at.Offset, e.reason)
+		"If the topic was recreated, first run `moldau streams accept %s --global-tables`",
+		e.at.Topic, e.at.Partition, e.at.Offset, e.reason, e.application)
 }
 
 // Permanent tells cluster.IsRetriable that another fetch does not help.
@@ -56,7 +57,7 @@ func (g *globals) handleInvalidPosition(
 		return nil
 	}
 	i.queries.SetUnreadable(storeID{Name: t.spec.Name})
-	t.mismatch = &globalMismatchError{at: from, reason: reason}
+	t.mismatch = &globalMismatchError{application: i.config.Application, at: from, reason: reason}
 	return errors.Join(t.mismatch, t.rows.Invalidate(ctx))
 }
 
