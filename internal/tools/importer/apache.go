@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -36,6 +37,7 @@ type sourceCluster struct {
 	voters  int                     // size of the controller quorum; 0 if unknown
 	torn    bool                    // the log ended in a torn write
 
+	isObserver        bool // the node is known not to be a voter
 	tornBelowSnapshot bool // the log is unreadable from an offset that the snapshot covers
 
 	tokens  map[string]*schema.DelegationToken // which are not imported
@@ -51,12 +53,12 @@ func newCluster() *sourceCluster {
 }
 
 // readCluster replays the latest snapshot and the log after it in dir, a __cluster_metadata-0
-// directory. After an unclean shutdown it ignores a torn write at the end of the log, and damage in
-// a log that does not go beyond the snapshot. Any other unreadable data is an error, although Apache
-// Kafka's recovery would truncate the log there.
-func readCluster(fsys env.FS, dir string, clean bool) (*sourceCluster, error) {
+// directory. After an unclean shutdown it ignores a torn write at the end of the log. If node is
+// known not to be a voter, it also ignores damage in a log that does not go beyond the snapshot. Any
+// other unreadable data is an error, although Apache Kafka's recovery would truncate the log there.
+func readCluster(fsys env.FS, dir string, node ident.BrokerID, clean bool) (*sourceCluster, error) {
 	c := newCluster()
-	if err := c.readVoters(fsys, dir); err != nil {
+	if err := c.readVoters(fsys, dir, node); err != nil {
 		return nil, err
 	}
 	snapshot, end, err := newestSnapshot(fsys, dir)
@@ -163,6 +165,7 @@ func (c *sourceCluster) readSegment(fsys env.FS, s commitlog.SegmentFile, mayBeT
 	}
 	switch {
 	case !mayBeTorn:
+	case next < from && !c.isObserver: // a voter has synced what its snapshot covers
 	case next < from:
 		// A node that is only a broker syncs its snapshots but not its appends, so a power loss can
 		// damage any part of the log that the snapshot replaces.
@@ -238,14 +241,15 @@ func (c *sourceCluster) readControl(r record.Record) {
 	if len(r.Key) < 4 || r.Key[3] != votersRecord || len(r.Value) < 3 {
 		return
 	}
+	c.isObserver = false // the quorum is dynamic, so an unreadable record may have added the node
 	if n := int(r.Value[2]); n > 0 && n < 0x80 {
 		c.voters = n - 1
 	}
 }
 
-// readVoters reads the number of voters from quorum-state. A static quorum lists them there and not
-// in the log.
-func (c *sourceCluster) readVoters(fsys env.FS, dir string) error {
+// readVoters reads from quorum-state the number of voters, and whether node is one. A static quorum
+// lists them there and not in the log.
+func (c *sourceCluster) readVoters(fsys env.FS, dir string, node ident.BrokerID) error {
 	b, err := env.ReadFile(fsys, filepath.Join(dir, quorumState), 1<<20 /* max bytes */)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -253,11 +257,13 @@ func (c *sourceCluster) readVoters(fsys env.FS, dir string) error {
 	if err != nil {
 		return err
 	}
-	var state struct{ CurrentVoters []json.RawMessage }
+	type voter struct{ VoterID ident.BrokerID }
+	var state struct{ CurrentVoters []voter }
 	if err := json.Unmarshal(b, &state); err != nil {
 		return fmt.Errorf("read %s: %w", filepath.Join(dir, quorumState), err)
 	}
 	c.voters = len(state.CurrentVoters)
+	c.isObserver = c.voters > 0 && !slices.Contains(state.CurrentVoters, voter{node})
 	return nil
 }
 

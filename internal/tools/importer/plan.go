@@ -124,7 +124,7 @@ func NewPlan(fsys env.FS, paths []string) (p *Plan, err error) {
 			strings.Join(paths, ", "), apacheMetadata)
 	}
 	// c is the state that results from replaying the metadata log.
-	c, err := readCluster(fsys, metadataDir, p.Clean)
+	c, err := readCluster(fsys, metadataDir, ident.BrokerID(p.NodeID), p.Clean)
 	if err != nil {
 		return p, fmt.Errorf("read the metadata of Apache Kafka: %w", err)
 	}

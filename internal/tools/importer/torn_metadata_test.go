@@ -1,10 +1,13 @@
 package importer
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"testing"
 )
+
+const quorumStateFile = "/kafka/__cluster_metadata-0/quorum-state"
 
 // A power loss can preserve the size of a file but not its last sectors.
 func TestMetadataBatchThatEndsInZerosIsTorn(t *testing.T) {
@@ -34,6 +37,7 @@ func TestMetadataBatchThatEndsInZerosIsTorn(t *testing.T) {
 func TestSnapshotCoversDamagedMetadata(t *testing.T) {
 	fsys, _ := loadFixture(t)
 	removeCleanMarker(t, fsys)
+	mustReplace(t, fsys, quorumStateFile, []byte(`{"currentVoters":[{"voterId":2}]}`))
 	whole := readFile(t, fsys, metadataSegment)
 	withHole := slices.Clone(whole)
 	clear(withHole[4096:8192])
@@ -43,6 +47,26 @@ func TestSnapshotCoversDamagedMetadata(t *testing.T) {
 			p := mustPlan(t, fsys, "/kafka")
 			if len(p.Topics) != 3 || !strings.Contains(strings.Join(p.Warnings, "\n"), "snapshot") {
 				t.Errorf("%d topics, warnings %q", len(p.Topics), p.Warnings)
+			}
+		})
+	}
+}
+
+// A voter syncs its log, so the damage is corruption, and may extend to changes after the snapshot.
+func TestSnapshotDoesNotCoverDamageOnAPossibleVoter(t *testing.T) {
+	for name, state := range map[string]string{
+		"voter":          `{"currentVoters":[{"voterId":2},{"voterId":1},{"voterId":3}]}`,
+		"unknown voters": `{"leaderId":2,"data_version":1}`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			fsys, _ := loadFixture(t)
+			removeCleanMarker(t, fsys)
+			mustReplace(t, fsys, quorumStateFile, []byte(state))
+			segment := slices.Concat(readFile(t, fsys, metadataSegment), topicBatch(t, metadataEnd, "a"))
+			clear(segment[4096:])
+			mustReplace(t, fsys, metadataSegment, segment)
+			if _, err := NewPlan(fsys, []string{"/kafka"}); !errors.Is(err, errCorruptMetadata) {
+				t.Errorf("got %v, want errCorruptMetadata", err)
 			}
 		})
 	}

@@ -107,6 +107,7 @@ func TestShortenedMetadataLogIsRejected(t *testing.T) {
 		hasProducerSnapshot bool
 	}{
 		"clean shutdown":               {cutBytes: 5, isClean: true},
+		"below the snapshot":           {cutBytes: batchBytes + 5},
 		"clean, below the snapshot":    {cutBytes: batchBytes + 5, isClean: true},
 		"below a producer snapshot":    {cutBytes: 5, hasProducerSnapshot: true},
 		"at the boundary of the batch": {cutBytes: batchBytes, isClean: true, hasProducerSnapshot: true},
