@@ -13,6 +13,7 @@ import (
 
 const (
 	sectorBytes           = 512     // the smallest unit that a disk writes or loses
+	lostBytesMin          = 64      // more zeros than a batch usually ends in
 	metadataBatchBytesMax = 8 << 20 // KRaft's limit
 )
 
@@ -52,13 +53,22 @@ func isTornWrite(f env.File, s commitlog.SegmentFile, r commitlog.CorruptRange) 
 	if _, err := io.ReadFull(io.NewSectionReader(f, r.From, s.Size-r.From), rest); err != nil {
 		return false, err
 	}
-	if rest.Size() == len(rest) {
-		// Every batch ends in a few zeros of its own. Only a whole sector of them shows a lost write.
-		lastSector := (s.Size - 1) / sectorBytes * sectorBytes
-		return zerosFrom <= lastSector, nil
+	// A complete batch with a wrong length field looks like a prefix, but its CRC matches. It ends
+	// somewhere in the first zeros.
+	dataBytes := int(zerosFrom - r.From)
+	for size := dataBytes; size <= min(dataBytes+sectorBytes, len(rest)); size++ {
+		if rest[:size].CRCValid() {
+			return false, nil
+		}
 	}
-	// A complete batch with a wrong length field looks like a prefix, but its CRC matches.
-	return !rest.CRCValid(), nil
+	if rest.Size() > len(rest) {
+		return true, nil
+	}
+	// Every batch ends in a few zeros of its own. Only a longer run that includes its part of its last
+	// sector shows a lost write.
+	batchEnd := r.From + int64(rest.Size())
+	lastSector := (batchEnd - 1) / sectorBytes * sectorBytes
+	return zerosFrom <= min(lastSector, batchEnd-lostBytesMin), nil
 }
 
 // trailingZerosStart returns the position of the zeros with which bytes [from, end) of f end.

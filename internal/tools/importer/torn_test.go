@@ -169,3 +169,32 @@ func TestShortenedCompactedLogRequiresRecover(t *testing.T) {
 		t.Errorf("with Recover: lost %q, %v", report.Lost, err)
 	}
 }
+
+// Every batch ends in a few zeros of its own, which do not show that a write was lost.
+func TestCompleteMetadataBatchIsNotTorn(t *testing.T) {
+	const lengthByte, nameByte = 10, 100 // in the batch
+	for name, tc := range map[string]struct {
+		endInSector int
+		zerosAfter  int
+		flippedByte int
+	}{
+		"ends just past a sector": {endInSector: 1, flippedByte: nameByte},
+		"zeros follow":            {endInSector: 300, zerosAfter: 4096, flippedByte: nameByte},
+		"wrong length":            {endInSector: 300, zerosAfter: 4096, flippedByte: lengthByte},
+	} {
+		t.Run(name, func(t *testing.T) {
+			fsys, _ := loadFixture(t)
+			removeCleanMarker(t, fsys)
+			old := readFile(t, fsys, metadataSegment)
+			var batch record.Batch
+			for n := 200; batch == nil || (len(old)+len(batch))%sectorBytes != tc.endInSector; n++ {
+				batch = topicBatch(t, metadataEnd, strings.Repeat("a", n))
+			}
+			batch[tc.flippedByte] ^= 0x08
+			mustReplace(t, fsys, metadataSegment, slices.Concat(old, batch, make([]byte, tc.zerosAfter)))
+			if _, err := NewPlan(fsys, []string{"/kafka"}); !errors.Is(err, errCorruptMetadata) {
+				t.Errorf("got %v, want errCorruptMetadata", err)
+			}
+		})
+	}
+}
