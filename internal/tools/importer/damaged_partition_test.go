@@ -147,6 +147,21 @@ func TestGapsAreFilledInACorruptLog(t *testing.T) {
 	}
 }
 
+// Recovery does not read a sealed segment that was synced, but the search for gaps does.
+func TestCorruptSealedSegmentOfACompactedLogIsReported(t *testing.T) {
+	fsys, e := loadFixture(t)
+	segment := readFile(t, fsys, ordersSegment)
+	segment[record.HeaderLen+5] ^= 1
+	mustReplace(t, fsys, ordersSegment, segment)
+	mustReplace(t, fsys, "/kafka/orders-1/00000000000000000020.log", ordersBatch(t, 20))
+	mustReplace(t, fsys, "/kafka/cleaner-offset-checkpoint", []byte("0\n1\norders 1 20\n"))
+	mustReplace(t, fsys, "/kafka/recovery-point-offset-checkpoint", []byte("0\n1\norders 1 21\n"))
+	report := mustRecover(t, e)
+	if len(report.Corrupt) != 1 || !strings.HasPrefix(report.Corrupt[0], "orders-1: corrupt data at offset 0,") {
+		t.Errorf("corrupt %q", report.Corrupt)
+	}
+}
+
 func TestTornFirstBatchIsTruncated(t *testing.T) {
 	_, e := loadCrashedFixture(t, map[moldau.Offset][]byte{0: damagedBatch(t, 0)})
 	report := mustRecover(t, e)

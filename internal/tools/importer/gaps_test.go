@@ -53,7 +53,7 @@ func TestGapsAreFilled(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := fillGaps(o.FS, o.Dir, 10); err != nil {
+	if _, err := fillGaps(o.FS, o.Dir, 10); err != nil {
 		t.Fatal(err)
 	}
 	o.Clean = true

@@ -70,7 +70,7 @@ type Report struct {
 	Recovered []string `json:"recovered"`
 	// Lost lists the logs that end below their checkpointed high watermark.
 	Lost []string `json:"lost"`
-	// Corrupt lists the corrupt logs. They are readable up to the corruption and reject appends.
+	// Corrupt lists the corrupt logs. They need a repair.
 	Corrupt []string `json:"corrupt"`
 	// Open lists the open transactions, which block read_committed consumers until the coordinator
 	// ends them.
@@ -318,8 +318,10 @@ func (r *importRun) recoverPartition(tp moldau.TopicPartition, t Topic, part Par
 	if lost != "" && !r.opt.Recover {
 		return fmt.Errorf("%s: %w", lost, ErrRecordsLost)
 	}
+	var unreadable []logtool.Finding
 	if compacted { // also if it is corrupt: a repair would otherwise truncate it at the first gap
-		if err := fillGaps(r.opt.Env.FS, r.dir.PartitionDir(tp), log.end); err != nil {
+		unreadable, err = fillGaps(r.opt.Env.FS, r.dir.PartitionDir(tp), log.end)
+		if err != nil {
 			return err
 		}
 	}
@@ -346,6 +348,11 @@ func (r *importRun) recoverPartition(tp moldau.TopicPartition, t Topic, part Par
 	if log.corruption != nil {
 		report.Corrupt = append(report.Corrupt, fmt.Sprintf("%v: %v", tp, log.corruption))
 		found.RecoveryPoint = moldau.Offset(part.RecoveryPoint) // the readable log ends before the synced data does
+	} else if len(unreadable) > 0 { // in a segment that recovery has not read
+		f := unreadable[0]
+		report.Corrupt = append(report.Corrupt, fmt.Sprintf(
+			"%v: %s at offset %d, %s at byte %d: %s; nothing was deleted. Run: moldau log repair %s",
+			tp, f.Kind, f.Offset, f.File, f.From, f.Description, r.dir.PartitionDir(tp)))
 	}
 	report.Open = append(report.Open, cluster.OpenTransactions(tp, log.producers)...)
 	r.mu.logs[tp] = found
@@ -356,15 +363,22 @@ func (r *importRun) recoverPartition(tp moldau.TopicPartition, t Topic, part Par
 // offset. Apache Kafka's compaction leaves such gaps. Moldau's keeps the last batch of each
 // segment, so that recovery can treat a gap as a lost segment. It replaces the segment file with an
 // extended copy, so the source of a hard link stays unchanged.
-func fillGaps(fsys env.FS, dir string, end moldau.Offset) error {
+//
+// It reads the whole log, and returns the unreadable data that it finds.
+func fillGaps(fsys env.FS, dir string, end moldau.Offset) (unreadable []logtool.Finding, err error) {
 	report, err := logtool.VerifyLog(logtool.VerifyOptions{FS: fsys, Dir: dir, RecoveryPoint: end, Clean: true})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if err := logtool.PlanFillGaps(fsys, report).Apply(); err != nil {
-		return fmt.Errorf("fill offset gaps left by compaction: %w", err)
+		return nil, fmt.Errorf("fill offset gaps left by compaction: %w", err)
 	}
-	return nil
+	for _, f := range report.Findings {
+		if f.Kind == logtool.CorruptData || f.Kind == logtool.Unreadable {
+			unreadable = append(unreadable, f)
+		}
+	}
+	return unreadable, nil
 }
 
 // records returns the target's metadata: topics, configs, ACLs, users, quotas, and partitions with
