@@ -184,3 +184,21 @@ func TestCorruptFirstBatchDoesNotStopTheImport(t *testing.T) {
 		t.Error("the copy of the segment was changed")
 	}
 }
+
+// Apache Kafka does not checkpoint a log start offset that is the base offset of the first segment.
+func TestCorruptFirstBatchIsReportedAsOffline(t *testing.T) {
+	for _, base := range []moldau.Offset{0, 20} {
+		fsys, e := loadCrashedFixture(t, map[moldau.Offset][]byte{
+			base: slices.Concat(damagedBatch(t, base), ordersBatch(t, base+1)),
+		})
+		if base > 0 {
+			if err := fsys.Remove(ordersSegment); err != nil {
+				t.Fatal(err)
+			}
+		}
+		line := strings.Join(mustRecover(t, e).Corrupt, "\n")
+		if !strings.Contains(line, "offline, because the first batch is corrupt") || strings.Contains(line, "served") {
+			t.Errorf("with base offset %d: corrupt %q", base, line)
+		}
+	}
+}

@@ -282,7 +282,7 @@ func (r *importRun) recoverLog(
 		return recoveredLog{
 			start:      moldau.Offset(part.LogStart),
 			end:        moldau.Offset(part.LogStart),
-			corruption: fmt.Errorf("offline, because no record is readable: %w", corruption),
+			corruption: offlineError(corruption),
 		}, nil
 	}
 	if err != nil {
@@ -296,11 +296,20 @@ func (r *importRun) recoverLog(
 	}
 	if corruption := log.Corruption(); corruption != nil {
 		recovered.corruption = corruption
+		if recovered.end <= recovered.start {
+			recovered.corruption = offlineError(corruption)
+		}
 	}
 	if err := log.Close(); err != nil && !errors.Is(err, commitlog.ErrCorrupt) {
 		return recoveredLog{}, err
 	}
 	return recovered, nil
+}
+
+// offlineError describes a corruption that no readable record precedes.
+func offlineError(c *commitlog.Corruption) error {
+	return fmt.Errorf("offline, because the first batch is corrupt: offset %d, %s at byte %d: %s; nothing was "+
+		"deleted. Run: moldau log repair %s", c.Offset, c.File, c.Byte, c.Reason, filepath.Dir(c.File))
 }
 
 // recoverPartition recovers the copied log and records its offsets.
