@@ -257,7 +257,7 @@ func (g *flowGraph) forceEmitEach() {
 			continue
 		}
 		stores := n.stores
-		if len(stores) == 0 && len(n.parents) > 1 && !g.hasTableInput(n) { // a cogroup's inputs have its store
+		if len(n.parents) > 0 && n.parents[0].cogroup == n { // a cogroup's inputs have its store
 			stores = n.parents[0].stores
 		}
 		for _, s := range stores {

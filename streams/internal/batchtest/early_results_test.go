@@ -10,31 +10,37 @@ import (
 	"github.com/moldau/moldau/streams/streamtest"
 )
 
-// Each operator passes on the counts unchanged. The input is a backlog, so a cache anywhere before
+// Each operator results in the same counts. The input is a backlog, so a cache anywhere before
 // the suppression would leave only the final count.
 func TestEarlyResultsOfBacklog(t *testing.T) {
 	t.Parallel()
 	type windowKey = streams.Windowed[string]
+	type groupedStream = streams.GroupedStream[string, int64]
 	windows := streams.Tumbling(millis(60))
-	for name, operator := range map[string]func(counts, same windowedTable) windowedTable{
-		"direct": func(counts, _ windowedTable) windowedTable { return counts },
-		"top": func(counts, _ windowedTable) windowedTable {
-			top := streams.TopNWindows(counts, 1, sameRow)
+	count := func(in groupedStream) windowedTable { return streams.CountWindows(in, windows) }
+	for name, operator := range map[string]func(in groupedStream) windowedTable{
+		"direct": count,
+		"top": func(in groupedStream) windowedTable {
+			top := streams.TopNWindows(count(in), 1, sameRow)
 			return streams.MapTable(top, func(rows []streams.KeyValue[string, int64]) int64 { return rows[0].Value })
 		},
-		"suppression": func(counts, _ windowedTable) windowedTable { return counts.Suppress(0) },
-		"join with groups": func(counts, same windowedTable) windowedTable {
-			grouped := streams.GroupTable(counts, func(w windowKey, n int64) (windowKey, int64) { return w, n })
+		"suppression": func(in groupedStream) windowedTable { return count(in).Suppress(0) },
+		"join with groups": func(in groupedStream) windowedTable {
+			grouped := streams.GroupTable(count(in), func(w windowKey, n int64) (windowKey, int64) { return w, n })
 			grouped = grouped.WithKeySerde(streams.TimeWindowedSerde(serde.String, windows))
 			sums := grouped.Reduce(plusValue, minusValue)
-			return streams.JoinTables(same, sums, func(_, sum int64) int64 { return sum })
+			return streams.JoinTables(count(in), sums, func(_, sum int64) int64 { return sum })
+		},
+		"cogroup with one input": func(in groupedStream) windowedTable {
+			sums := streams.Cogroup(in, func(_ string, n, sum int64) int64 { return sum + n })
+			return sums.AggregateWindows(windows, func() int64 { return 0 })
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			b := streams.NewBuilder().UseJSON()
 			grouped := streams.Source(b, "in", serde.String, serde.Int64).GroupByKey()
-			counts := operator(streams.CountWindows(grouped, windows), streams.CountWindows(grouped, windows))
+			counts := operator(grouped)
 			streams.SuppressUntilWindowCloses(counts, streams.EmitEarly(millis(10))).ToStream().To("out")
 			d := streamtest.New(t, build(t, b))
 			input := streamtest.Input(d, "in", serde.String, serde.Int64)
