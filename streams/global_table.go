@@ -18,8 +18,7 @@ type GlobalTable[K, V any] struct {
 // before it joins the first record, and applies later updates as they arrive, regardless of
 // timestamps. The topic also serves as the table's changelog, and rows are looked up by serialized
 // key. Each key must stay in one partition; otherwise the record that is read last wins (ST-66).
-// The exception is a key serde that is a [serde.Binder], as those of a schema registry are. Between
-// partitions, the higher timestamp then wins.
+// Equal keys with different schema IDs are one row, but may be in different partitions.
 //
 // A record that cannot be deserialized is passed to Config.OnFailure by every instance that reads
 // it. If it is skipped, its key keeps the previous row.
@@ -32,11 +31,7 @@ func GlobalTableSource[K, V any](
 	keys = requireSerde(b, keys, "keys")
 	values = requireSerde(b, values, "values")
 	// convertRow checks that a record can be decoded, and turns it into the stored row.
-	spec := &storeSpec{
-		name:         name,
-		convertRow:   globalRowConverter(topic, keys, values),
-		convertsKeys: dependsOnTopic(keys),
-	}
+	spec := &storeSpec{name: name, convertRow: globalRowConverter(topic, keys, values)}
 	source.global, table.global = true, true
 	connect(source, table)
 	b.addStore(table, spec)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
 
@@ -26,29 +27,32 @@ func globalSerdes[K, V any](topic string, keys serde.Serde[K], values serde.Serd
 // globalRowConverter returns the function that turns a record of the topic into its stored row. It
 // also decodes each value, so that a bad record fails when it is read, and not in the lookups of
 // good records.
-func globalRowConverter[K, V any](topic string, keys serde.Serde[K], values serde.Serde[V]) func(*record.Record) error {
+func globalRowConverter[K, V any](topic string, keys serde.Serde[K], values serde.Serde[V]) taskrunner.RowConverter {
 	rowKeys, _ := globalSerdes(topic, keys, values)
-	return func(r *record.Record) error {
+	return func(r *record.Record) (keySchemaID []byte, err error) {
 		recordKeys, recordValues := topicSerdes(topic, false /* internal */, &r.Headers, keys, values)
+		if prefixer, ok := recordKeys.(schemaIDPrefixer); ok {
+			keySchemaID = prefixer.SchemaIDPrefix(r.Key)
+		}
 		if dependsOnTopic(keys) {
 			key, err := recordKeys.Decode(r.Key)
 			if err == nil {
 				r.Key, err = rowKeys.Append([]byte{}, key)
 			}
 			if err != nil {
-				return fmt.Errorf("deserialize key: %w", err)
+				return nil, fmt.Errorf("deserialize key: %w", err)
 			}
 		}
 		if r.Value == nil {
-			return nil
+			return keySchemaID, nil
 		}
 		if _, err := recordValues.Decode(r.Value); err != nil {
-			return fmt.Errorf("deserialize value: %w", err)
+			return nil, fmt.Errorf("deserialize value: %w", err)
 		}
 		if dependsOnTopic(values) {
 			r.Value = append(appendHeaders([]byte{globalValueOfRecord}, r.Headers), r.Value...)
 		}
-		return nil
+		return keySchemaID, nil
 	}
 }
 

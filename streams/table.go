@@ -5,7 +5,6 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/ident"
-	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
@@ -54,8 +53,7 @@ type storeSpec struct {
 	appendExpiryKey     func(dst, key, value []byte) []byte // gives an entry's key in an index by time; may be nil
 	headers             []Header                            // added to changelog records
 	onConnectReader     func(reader *node)                  // optional; called for each node that reads the table
-	convertRow          func(*record.Record) error          // turns a record of a global table into its row
-	convertsKeys        bool                                // convertRow encodes the keys anew
+	convertRow          taskrunner.RowConverter             // turns a record of a global table into its row
 	query               *queryFormat                        // nil unless interactive queries can read the store
 	joinKeys            boxedSerde                          // nil unless it buffers one side of a stream-stream join
 	history             *storeSpec                          // has the earlier versions of a versioned store

@@ -95,10 +95,9 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 			if n.global {
 				for _, s := range n.stores {
 					plan.Globals = append(plan.Globals, taskrunner.Global{
-						Topic:      n.parents[0].topic,
-						Store:      taskrunner.StoreSpec{Name: s.name},
-						Convert:    s.convertRow,
-						MergesKeys: s.convertsKeys,
+						Topic:   n.parents[0].topic,
+						Store:   taskrunner.StoreSpec{Name: s.name},
+						Convert: s.convertRow,
 					})
 				}
 				continue

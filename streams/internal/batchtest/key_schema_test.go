@@ -32,31 +32,26 @@ func TestGlobalTableWithTwoSchemaIDs(t *testing.T) {
 	rows := streams.GlobalTableSource(b, "other", framedKeys{}, serde.String)
 	keyOf := func(key, _ string) string { return key }
 	streams.JoinGlobal(textSource(b, "in"), rows, keyOf, func(_, row string) string { return row }).To("out")
+	var log strings.Builder
+	config := textConfig()
+	config.Logger = logtest.To(func(msg string, _ error) { fmt.Fprintln(&log, msg) })
 	r := newTextRun(t, 2)
-	r.start(1, build(t, b).Plan(), textConfig())
-	row := func(key string, value []byte, at moldau.Timestamp) record.Record {
-		return record.Record{Key: []byte(key), Value: value, Timestamp: at}
+	r.start(1, build(t, b).Plan(), config)
+	send := func(partition int32, key, value string, at moldau.Timestamp, wantWarnings int) {
+		t.Helper()
+		r.sendTo("other", partition, record.Record{Key: []byte(key), Value: []byte(value), Timestamp: at})
+		r.settle()
+		if strings.Count(log.String(), "several schema IDs") != wantWarnings {
+			t.Errorf("after %s, want %d warnings in the log:\n%s", key, wantWarnings, &log)
+		}
 	}
-	older := []byte("old")
-	newer := []byte("new")
-	r.sendTo("other", 0, row("2a", newer, 2), row("1b", older, 1), row("2deleted", nil, 2))
-	r.sendTo("other", 1, row("2b", newer, 2), row("1c", older, 1))
+	send(0, "1a", "first", 3, 0)
+	send(1, "1b", "first", 3, 0)
+	send(1, "2a", "last", 1, 1) // the record that is read last wins, whatever its timestamp
+	send(0, "3c", "first", 1, 1)
+	r.put("in", 0, minute(0), "a")
 	r.settle()
-	r.restartAll()
-	r.sendTo("other", 1, row("1a", older, 1), row("1deleted", older, 1))
-	r.sendTo("other", 0, row("2c", older, 2), row("2c", newer, 0)) // within a partition, offsets decide
-	r.settle()
-	for _, key := range []string{"a", "b", "c", "deleted"} {
-		r.put("in", 0, minute(0), key)
-	}
-	r.settle()
-	got := make(map[string]string)
-	for _, result := range r.read("out") {
-		got[string(result.Key)] = string(result.Value)
-	}
-	if want := "map[a:new b:new c:new]"; fmt.Sprint(got) != want {
-		t.Errorf("the join found %v, want %s", got, want)
-	}
+	r.expectValues("last")
 }
 
 func TestAggregationWithTwoSchemaIDs(t *testing.T) {

@@ -225,9 +225,6 @@ type Converter struct {
 	// That is an earlier offset if the next run must find a record again that could not be
 	// converted.
 	ResumeOffset func(next moldau.Offset) moldau.Offset
-	// MergesKeys is set if Convert can give the same key to records whose keys differ, and which are
-	// therefore in different partitions.
-	MergesKeys bool
 }
 
 // Apply writes fetched records and the new position to the engine.
@@ -243,17 +240,10 @@ func (g *Global) Apply(ctx context.Context, f *cluster.Fetched, c Converter, now
 	if next.Offset == s.position {
 		return nil
 	}
-	origins := rowOrigins{global: g, partition: f.Partition, claimed: make(map[string]bool)}
-	comparesOrigins := c.MergesKeys && len(g.parts) > 1
 	for _, b := range batches {
 		err := g.reader.read(b, s.position, func(r *record.Record) error {
 			if ok, err := c.Convert(r); !ok {
 				return err
-			}
-			if comparesOrigins {
-				if isLatest, err := origins.claim(r); !isLatest {
-					return err
-				}
 			}
 			return s.restoreRecord(r)
 		})

@@ -21,17 +21,17 @@ import (
 //
 // The rows are in the engine. Tasks cache their lookups and call Changed to invalidate them.
 type GlobalTable struct {
-	topic      string
-	topicID    ident.TopicID // of the topic that the rows are from
-	spec       StoreSpec
-	convert    func(*record.Record) error // validates a record and turns it into a row; may be nil
-	mergesKeys bool                       // see Global.MergesKeys
-	rows       *store.Global
-	failed     map[string]*globalRecordError // by key, the records that the initial load could not convert
-	mismatch   error                         // set once the topic no longer matches the rows
-	waits      map[int32]*leaderWait         // by partition
-	count      atomic.Int64                  // the number of changes so far
-	mu         struct {
+	topic    string
+	topicID  ident.TopicID // of the topic that the rows are from
+	spec     StoreSpec
+	convert  RowConverter // may be nil
+	rows     *store.Global
+	failed   map[string]*globalRecordError // by key, the records that the initial load could not convert
+	mismatch error                         // set once the topic no longer matches the rows
+	waits    map[int32]*leaderWait         // by partition
+	keyIDs   keySchemaIDs
+	count    atomic.Int64 // the number of changes so far
+	mu       struct {
 		sync.Mutex
 		changed []string // the keys of the most recent changes, oldest first
 	}
@@ -93,7 +93,7 @@ func (g *globals) load(ctx context.Context, now moldau.Timestamp) error {
 	}
 	g.tables = nil
 	for _, spec := range g.instance.plan.Globals {
-		t := &GlobalTable{topic: spec.Topic, spec: spec.Store, convert: spec.Convert, mergesKeys: spec.MergesKeys}
+		t := &GlobalTable{topic: spec.Topic, spec: spec.Store, convert: spec.Convert}
 		if err := g.open(ctx, t, now); err != nil {
 			return fmt.Errorf("global table of topic %s: %w", t.topic, err)
 		}
@@ -231,7 +231,6 @@ func (g *globals) apply(ctx context.Context, t *GlobalTable, f *cluster.Fetched,
 		},
 		// The next run must read the records in t.failed again, so it may have to start earlier.
 		ResumeOffset: func(next moldau.Offset) moldau.Offset { return t.resumeOffset(f.TopicPartition, next) },
-		MergesKeys:   t.mergesKeys,
 	}
 	if err := t.rows.Apply(ctx, f, converter, now); err != nil {
 		return err

@@ -42,9 +42,13 @@ func (g *globals) convert(
 	if t.convert == nil {
 		return true, nil
 	}
+	var keySchemaID []byte
 	for attempt := 1; ; attempt++ {
 		*r = raw
-		err = Try(func() error { return t.convert(r) }) // a panic becomes an error
+		err = Try(func() (err error) { // a panic becomes an error
+			keySchemaID, err = t.convert(r)
+			return err
+		})
 		if err == nil {
 			break
 		}
@@ -63,6 +67,7 @@ func (g *globals) convert(
 			return false, err
 		}
 	}
+	g.checkKeySchemaID(t, keySchemaID)
 	delete(t.failed, string(raw.Key))
 	return true, nil
 }

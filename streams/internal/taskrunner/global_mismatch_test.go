@@ -95,9 +95,9 @@ func (r *globalRig) truncate() { r.noError(r.cluster.Truncate(r.partition, 1)) }
 // start replaces the instance, and keeps its state.
 func (r *globalRig) start() {
 	r.converted = 0
-	count := func(*record.Record) error {
+	count := func(*record.Record) ([]byte, error) {
 		r.converted++
-		return nil
+		return nil, nil
 	}
 	plan := &Plan{Globals: []Global{{Topic: "shops", Store: StoreSpec{Name: "shops"}, Convert: count}}}
 	logger := slog.New(slog.NewTextHandler(&r.log, nil))

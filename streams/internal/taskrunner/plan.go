@@ -48,14 +48,14 @@ func (p *Plan) Plan() *Plan { return p }
 
 // Global is a topic that every instance reads completely into a store (ST-66).
 type Global struct {
-	Topic string
-	Store StoreSpec
-	// Convert, if set, validates a record and replaces its key and value by those of its row. An
-	// error is a failure of that record.
-	Convert func(*record.Record) error
-	// MergesKeys is set if Convert can give the same key to records whose keys differ.
-	MergesKeys bool
+	Topic   string
+	Store   StoreSpec
+	Convert RowConverter // may be nil
 }
+
+// RowConverter validates a record and replaces its key and value by those of its row. It returns the
+// schema ID at the start of the record's key, if there is one. An error is a failure of that record.
+type RowConverter func(*record.Record) (keySchemaID []byte, err error)
 
 // Subtopology is a connected group of operators that runs as one task per partition.
 type Subtopology struct {
