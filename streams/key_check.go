@@ -113,7 +113,7 @@ type keyChecker struct {
 	meetsOtherTopics bool
 	topics           map[string]*checkedTopic // by name; shared by the task's checkers whose keys meet
 	reported         []*checkedTopic          // topics whose misplaced key has made the queries fail
-	isRemembered     bool                     // the offset of a misplaced key is committed
+	remembered       []*node                  // sources for which the offset of a misplaced key is committed
 }
 
 // checkedTopic is the task's partition of a topic.
@@ -153,7 +153,9 @@ func openKeyChecker(t *taskrunner.Task, n *node) *keyChecker {
 	if c.store != nil {
 		t.Guard(c.node, c.checkStoredKeys) // an error or a panic fails the task
 	}
-	c.recallMisplaced()
+	for _, source := range g.sources {
+		c.recallMisplaced(source)
+	}
 	return c
 }
 
@@ -261,24 +263,31 @@ func (c *keyChecker) isRouted() bool { return c.isQueriedAsTable && c.task.HasQu
 // rememberMisplaced commits the offset of a misplaced key. The task's next owner does not read that
 // record again, and the sample of the stored keys may lack it.
 func (c *keyChecker) rememberMisplaced(key misplacedKey) {
+	source := key.topic.source
 	// A stored key is found again, and a key that could not be encoded may be in its place.
-	if c.isRemembered || key.offset == storedKey || key.err != nil {
+	if slices.Contains(c.remembered, source) || key.offset == storedKey || key.err != nil {
 		return
 	}
-	c.isRemembered = true
+	c.remembered = append(c.remembered, source)
 	for _, store := range c.queried {
-		c.task.SetFinding(c.findingName(store), int64(key.offset))
+		c.task.SetFinding(c.findingName(store, source), int64(key.offset))
 	}
 }
 
-// recallMisplaced repeats what handleMisplaced has done for a key in an earlier run.
-func (c *keyChecker) recallMisplaced() {
+// recallMisplaced repeats what handleMisplaced has done for a key of source in an earlier run, unless
+// that key now passes the check.
+func (c *keyChecker) recallMisplaced(source *node) {
 	for _, store := range c.queried {
-		offset, ok := c.task.Finding(c.findingName(store))
+		name := c.findingName(store, source)
+		offset, ok := c.task.Finding(name)
 		if !ok {
 			continue
 		}
-		err := earlierMisplacedKeyError(c.group, c.task.ID.Partition, moldau.Offset(offset))
+		if c.isInPlace(source, moldau.Offset(offset)) {
+			c.task.DeleteFinding(name)
+			continue
+		}
+		err := earlierMisplacedKeyError(source, c.task.ID.Partition, moldau.Offset(offset))
 		if c.isRouted() {
 			c.task.Stop(err)
 			return
@@ -287,10 +296,34 @@ func (c *keyChecker) recallMisplaced() {
 	}
 }
 
+// isInPlace reports whether the key at offset belongs in the task's partition. It returns false if
+// that cannot be determined.
+func (c *keyChecker) isInPlace(source *node, offset moldau.Offset) bool {
+	if source.sourceSettings.pattern != nil { // the topic of the offset is unknown
+		return false
+	}
+	topic := c.task.TopicName(source.topic, source.hasInternalTopic)
+	r, ok := c.task.FetchKey(topic, offset)
+	if !ok {
+		return false
+	}
+	var expected int32
+	err := taskrunner.Try(func() error {
+		context := topicContext(topic, source.hasInternalTopic, true /* key */, &r.Headers)
+		key, err := source.sourceSettings.keys.bind(context).Decode(r.Key)
+		if err != nil {
+			return err
+		}
+		expected, err = openKeyLocator[any](c.task, source).partitionOf(key, c.task.InputPartitions(topic))
+		return err
+	})
+	return err == nil && expected == c.task.ID.Partition
+}
+
 // findingName includes how the sources are declared, so that a finding ceases to count when a
 // remedy changes that.
-func (c *keyChecker) findingName(store string) string {
-	name := "misplaced key in " + store
+func (c *keyChecker) findingName(store string, source *node) string {
+	name := "misplaced key of " + source.topic + " in " + store
 	for _, n := range c.group.sources {
 		p := n.partitioner
 		name += fmt.Sprintf(", %s %d %t %t", n.topic, p.keyHash(), p.isFunction(), n.sourceSettings.skipKeyCheck)

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/partitioning"
@@ -54,15 +53,13 @@ func (k misplacedKey) explain(t *taskrunner.Task) error {
 }
 
 // earlierMisplacedKeyError is for a key of which only the position is still known.
-func earlierMisplacedKeyError(g *keyGroup, partition int32, offset moldau.Offset) error {
-	var topics []string
-	for _, n := range g.sources {
-		topics = append(topics, n.topic)
-	}
+func earlierMisplacedKeyError(source *node, partition int32, offset moldau.Offset) error {
 	return fmt.Errorf("topic %s is not partitioned as declared: an earlier run found a key at offset %d of "+
-		"partition %d that queries would look for in another partition; declare the partitioner of the producers "+
-		"with HashPartitioner or WithPartitioner, or %s; %s",
-		strings.Join(topics, " or "), offset, partition, repartitionRemedy, resetRemedy)
+		"partition %d that queries would look for in another partition, and it is still misplaced or could not be "+
+		"checked again; declare the partitioner of the producers with HashPartitioner or WithPartitioner, or %s; "+
+		"%s (exception: if you have corrected the partitioner or the key serde, and the record is deleted, "+
+		"giving the source SkipKeyCheck avoids the reset)",
+		source.topic, offset, partition, repartitionRemedy, resetRemedy)
 }
 
 // findCause examines the bytes of this key and those that follow it.

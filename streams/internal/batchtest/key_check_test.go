@@ -118,3 +118,40 @@ func TestMisplacedKeyIsRemembered(t *testing.T) {
 	r.restartAll()
 	r.settle()
 }
+
+// The rows are in the right place, and only the declared function is wrong.
+func TestMisplacedKeyIsCheckedAgain(t *testing.T) {
+	t.Parallel()
+	table := func(partitionOfZ int) *taskrunner.Plan {
+		partitioner := func(key string, _ int) int {
+			if key == "z" {
+				return partitionOfZ
+			}
+			return 0
+		}
+		b := streams.NewBuilder()
+		streams.TableSource(b, "in", serde.String, serde.String, streams.Materialized("rows")).WithPartitioner(partitioner)
+		return build(t, b).Plan()
+	}
+	r := newTextRun(t, 2)
+	r.start(1, table(1), textConfig())
+	for n := range 200 {
+		r.put("in", 0, minute(0), fmt.Sprint("k", n))
+	}
+	r.put("in", 0, minute(0), "z")
+	r.settle()
+
+	i := r.instances[0]
+	i.config.QueryEndpoint = "http://routed" // a finding now stops the task
+	i.plan = table(0)
+	i.stalledTopic = "in" // as if the record were gone
+	r.restartAll()
+	if err := i.runner.RunUntilIdle(i.now()); !strings.Contains(fmt.Sprint(err), "SkipKeyCheck") {
+		t.Errorf("without the record, got the error %v", err)
+	}
+	for _, stalled := range []string{"", "in"} { // the second run shows that the finding is deleted
+		i.stalledTopic = stalled
+		r.restartAll()
+		r.settle()
+	}
+}

@@ -32,6 +32,12 @@ func (t *Task) SetFinding(name string, value int64) {
 	*t.metadataEntry(entry) = moldau.Timestamp(value)
 }
 
+// DeleteFinding removes a value with the task's next commit.
+func (t *Task) DeleteFinding(name string) {
+	delete(t.metadata, hashedEntry(findingEntryPrefix, name))
+	t.commitNeeded = true
+}
+
 // Warn logs a problem that a check has found.
 func (t *Task) Warn(msg string, err error, attrs ...any) {
 	t.worker.instance.log(msg, err, append(attrs, "task", t.ID)...)

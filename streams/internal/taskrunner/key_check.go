@@ -47,13 +47,38 @@ const maxFetchedKeys = 100
 // or at the log start if that is later. The keys only serve to explain an error, so it makes a
 // single fetch and ignores failures.
 func (t *Task) FetchKeys(topic string, offset moldau.Offset) (keys [][]byte) {
+	t.fetchRecords(topic, offset, func(r *record.Record) bool {
+		if len(r.Key) > 0 {
+			keys = append(keys, bytes.Clone(r.Key))
+		}
+		return len(keys) < maxFetchedKeys
+	})
+	return keys
+}
+
+// FetchKey returns the key and the headers of the record at offset in the task's partition of topic.
+// ok is false if the record is deleted or the fetch fails.
+func (t *Task) FetchKey(topic string, offset moldau.Offset) (found record.Record, ok bool) {
+	t.fetchRecords(topic, offset, func(r *record.Record) bool {
+		ok = r.Offset == offset
+		found.Key = bytes.Clone(r.Key)
+		for _, h := range r.Headers {
+			found.Headers = append(found.Headers, moldau.Header{Key: bytes.Clone(h.Key), Value: bytes.Clone(h.Value)})
+		}
+		return false
+	})
+	return found, ok
+}
+
+// fetchRecords makes one fetch, and passes its records to visit until that returns false.
+func (t *Task) fetchRecords(topic string, offset moldau.Offset, visit func(*record.Record) bool) {
 	ctx, cancel := context.WithTimeout(t.worker.ctx, optionalRequestTimeout)
 	defer cancel()
 	p := moldau.TopicPartition{Topic: topic, Partition: t.ID.Partition}
 	from := cluster.At(p, max(offset, t.bounds[p].LogStart))
 	fetched, err := t.worker.instance.cluster.Fetch(ctx, []cluster.Position{from}, 0 /* wait */)
 	if err != nil || len(fetched) == 0 {
-		return nil
+		return
 	}
 	batches, _, _ := fetched[0].CommittedBatches(from)
 	var codecs record.Codecs
@@ -61,15 +86,11 @@ func (t *Task) FetchKeys(topic string, offset moldau.Offset) (keys [][]byte) {
 	var r record.Record
 	for _, b := range batches {
 		err := cursor.Open(&codecs, b)
-		for more := true; more && err == nil && len(keys) < maxFetchedKeys; {
+		for more := true; more && err == nil; {
 			more, err = cursor.Next(&r)
-			if more && r.Offset >= from.Offset && len(r.Key) > 0 {
-				keys = append(keys, bytes.Clone(r.Key))
+			if more && r.Offset >= from.Offset && !visit(&r) {
+				return
 			}
 		}
-		if len(keys) == maxFetchedKeys {
-			break
-		}
 	}
-	return keys
 }
