@@ -3,6 +3,7 @@ package streams
 import (
 	"errors"
 	"math"
+	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/saturate"
@@ -36,6 +37,8 @@ type rowExpiry[K, V any] struct {
 	undated   map[string]bool   // the serialized keys of the rows that may be undated; nil if there are none
 	removals  int               // attempted since the last commit
 	resume    *taskrunner.Alarm // a wall-clock timer that continues postponed removals
+	heldSince moldau.Timestamp  // the wall-clock time since which removals wait for the wall clock, or 0
+	hasWarned bool              // a long wait has been logged
 }
 
 // openRowExpiry returns the rowExpiry of a cache that belongs to node n. The caller must call
@@ -115,6 +118,7 @@ func (e *rowExpiry[K, V]) removeDue() error {
 	err := e.removeUntil(now)
 	if e.nextDue > now {
 		e.clock.ClearBacklog()
+		e.heldSince = 0
 	} else {
 		e.clock.SetBacklog(e.nextDue, e.isCommitFull())
 	}
@@ -128,6 +132,7 @@ func (e *rowExpiry[K, V]) removeUntil(now moldau.Timestamp) error {
 		// Present is the wall-clock time, or no limit if a test simulates the clock.
 		if at := e.earliestRemoval(); at > e.task.Present() {
 			e.resume.Set(at)
+			e.warnOfLongHold(at)
 			return nil
 		}
 		if e.isCommitFull() {
@@ -148,6 +153,25 @@ func (e *rowExpiry[K, V]) removeUntil(now moldau.Timestamp) error {
 		}
 	}
 	return nil
+}
+
+// maxSilentHold is how long, in milliseconds, removals may wait for the wall clock without a warning.
+const maxSilentHold = 30_000
+
+// warnOfLongHold logs once if the backlog holds the watermark for long. Its next row is removed at
+// the wall-clock time release.
+func (e *rowExpiry[K, V]) warnOfLongHold(release moldau.Timestamp) {
+	if e.heldSince == 0 {
+		e.heldSince = e.task.Now()
+	}
+	if e.hasWarned || release-e.heldSince <= maxSilentHold {
+		return
+	}
+	e.hasWarned = true
+	e.task.Warn("expired rows hold the watermark until the wall clock allows their deletion",
+		errors.New("event time is ahead of the wall clock, so downstream windows close late; "+
+			"correct the timestamps of the input, or set Config.MaxTimestampLead"),
+		"store", e.cache.store.Spec().Name, "next_release", time.UnixMilli(int64(release)).UTC())
 }
 
 // maxRemovalLead is how far, in milliseconds, removals may be ahead of the wall clock. Within it, the

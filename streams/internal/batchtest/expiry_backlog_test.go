@@ -2,12 +2,14 @@ package batchtest
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/internal/logtest"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
@@ -75,8 +77,11 @@ func TestWindowsWaitForPostponedDeletions(t *testing.T) {
 // The input is an hour ahead of the wall clock, for which the deletion of "a" waits.
 func TestWindowsWaitForDeletionsAheadOfTheWallClock(t *testing.T) {
 	t.Parallel()
+	var log strings.Builder
+	config := textConfig()
+	config.Logger = logtest.To(func(msg string, _ error) { fmt.Fprintln(&log, msg) })
 	r := newTextRun(t, 1)
-	r.start(1, countTombstones(t, byOneKey), textConfig())
+	r.start(1, countTombstones(t, byOneKey), config)
 	start := r.instances[0].now()
 	r.put("in", 0, start, "a")
 	for m := 55; m < 60; m++ {
@@ -84,6 +89,9 @@ func TestWindowsWaitForDeletionsAheadOfTheWallClock(t *testing.T) {
 	}
 	r.settle()
 	r.expectCounted(0)
+	if strings.Count(log.String(), "expired rows hold the watermark") != 1 {
+		t.Errorf("want one warning in the log:\n%s", &log)
+	}
 	r.advance(2 * time.Hour)
 	r.expectCounted(1)
 }
