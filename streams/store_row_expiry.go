@@ -1,6 +1,7 @@
 package streams
 
 import (
+	"cmp"
 	"errors"
 	"math"
 	"time"
@@ -13,6 +14,9 @@ import (
 // maxRemovalsPerCommit limits the memory and the duration of a transaction when very many rows
 // expire at once, as when a time to live is added to a large store.
 const maxRemovalsPerCommit = 20_000
+
+// indexRetryDelay is the time, in milliseconds, after which an index that failed is read again.
+const indexRetryDelay = 1000
 
 // rowExpiry removes the rows of a key-value store when a clock passes their expiry. The clock has
 // the event time of its operator minus the grace period of the time to live. Rows are removed by
@@ -94,11 +98,14 @@ func (e *rowExpiry[K, V]) schedule(rawKey string, ts moldau.Timestamp) {
 
 func (e *rowExpiry[K, V]) findNextDue() error {
 	key, ok, err := e.index.peek()
+	if err != nil {
+		return err
+	}
 	e.nextDue = math.MaxInt64
 	if ok {
 		e.nextDue = e.ttl.expiryOf(expiryTime(key))
 	}
-	return err
+	return nil
 }
 
 // now returns the time up to which rows are due. Its limit prevents an overflow in removeUntil.
@@ -145,10 +152,13 @@ func (e *rowExpiry[K, V]) removeUntil(now moldau.Timestamp) error {
 			e.removals++
 			err = e.removeOrPostpone(key)
 		}
-		if err == nil {
-			err = e.findNextDue()
+		// Config.OnFailure may skip an error. The other rows must then not wait for more input.
+		if indexErr := e.findNextDue(); indexErr != nil {
+			e.resume.Set(e.task.Now() + indexRetryDelay)
+			return cmp.Or(err, indexErr)
 		}
 		if err != nil {
+			e.resumeAtOnce()
 			return err
 		}
 	}

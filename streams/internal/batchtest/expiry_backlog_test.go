@@ -1,6 +1,7 @@
 package batchtest
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -94,4 +95,34 @@ func TestWindowsWaitForDeletionsAheadOfTheWallClock(t *testing.T) {
 	}
 	r.advance(2 * time.Hour)
 	r.expectCounted(1)
+}
+
+func TestDeletionsContinueAfterSkippedRow(t *testing.T) {
+	t.Parallel()
+	isBroken := false
+	keys := serde.Of(serde.String.Append, func(b []byte) (string, error) {
+		if isBroken && strings.HasPrefix(string(b), "bad") {
+			return "", errors.New("unsupported")
+		}
+		return string(b), nil
+	})
+	b := streams.NewBuilder()
+	rows := streams.TableSource(b, "in", keys, serde.String, streams.TimeToLive(10*time.Minute))
+	rows.ToStream().Filter(func(_, v string) bool { return v == "" }).To("out")
+	config := textConfig()
+	config.OnFailure = func(taskrunner.Failure) taskrunner.FailureAction { return taskrunner.FailureAction{Skip: true} }
+	r := newTextRun(t, 1)
+	r.start(1, build(t, b).Plan(), config)
+	for n := range 10 {
+		r.put("in", 0, minute(0), fmt.Sprint("bad", n))
+	}
+	r.put("in", 0, minute(1), "good")
+	r.settle()
+	isBroken = true
+	r.restartAll() // empties the cache
+	r.put("in", 0, minute(30), "last")
+	r.advance(idleTimeout)
+	if got := r.read("out"); len(got) != 1 || string(got[0].Key) != "good" {
+		t.Errorf("got the tombstones %v, want that of the good row", got)
+	}
 }
