@@ -22,10 +22,16 @@ func (t *Task) BeforeNextRecord(node string, c *Clock, f func(at moldau.Timestam
 
 // notifyRecordWaiters calls and removes the callbacks that wait for the current record of in.
 func (t *Task) notifyRecordWaiters(in *Input) error {
+	isWaiting := func(w recordWaiter) bool {
+		return in.Time >= 0 && slices.Contains(w.clock.watermark.inputs, in.inputPartition)
+	}
+	if !slices.ContainsFunc(t.recordWaiters, isWaiting) { // the loop would allocate for each record
+		return nil
+	}
 	waiters := t.recordWaiters
 	t.recordWaiters = nil
 	for _, w := range waiters {
-		if in.Time < 0 || !slices.Contains(w.clock.watermark.inputs, in.inputPartition) {
+		if !isWaiting(w) {
 			t.recordWaiters = append(t.recordWaiters, w)
 			continue
 		}
