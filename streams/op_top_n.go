@@ -269,6 +269,8 @@ func (t *topN[G, K, V]) open(task *taskrunner.Task, o *options) *ranker[G, K, V]
 	if t.retention > 0 {
 		ttl := t.windowLifetime()
 		r.clock = task.Clock(n.name, t.result.store.name, 0 /* lag */)
+		// Both expiries share the clock's backlog, so one may overwrite that of the other. That is
+		// harmless, because their removals emit nothing.
 		r.topExpiry = openRowExpiry(task, n, r.top.cache, ttl, r.clock, r.top.cache.remove)
 		r.allExpiry = openRowExpiry(task, n, r.all, ttl, r.clock, r.all.remove)
 		r.clock.OnAdvance(r.removeExpired)
