@@ -106,9 +106,6 @@ func (t *Task) LocalClock(node, name string, lag moldau.Timestamp) *Clock {
 	return c
 }
 
-// highEntryPrefix starts the name of the metadata entry with a clock's highest timestamp.
-const highEntryPrefix = "^"
-
 // legacyWatermarkEntry is a limit for all clocks of a task, which earlier versions committed.
 const legacyWatermarkEntry = "/watermark"
 
@@ -135,7 +132,7 @@ func (t *Task) CommittedTime(store string) *moldau.Timestamp {
 	return t.metadataEntry(committedTimeEntry(store))
 }
 
-func committedTimeEntry(store string) string { return hashedEntry("*", store) }
+func committedTimeEntry(store string) string { return hashedEntry(committedTimeEntryPrefix, store) }
 
 // Node returns the name of the operator.
 func (c *Clock) Node() string { return c.node }

@@ -9,7 +9,6 @@ import (
 // A finding is a number that a check has learned from a record, and still needs after the record is
 // committed. It is an optional entry of the offset metadata, so the task's next owners have it
 // too, and a reset deletes it.
-const findingEntryPrefix = "+"
 
 // Finding returns the value that this task or an earlier owner has passed to SetFinding.
 func (t *Task) Finding(name string) (value int64, ok bool) {

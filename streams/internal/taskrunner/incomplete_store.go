@@ -13,9 +13,7 @@ import (
 // checkpoint. So it also commits a mark, which stays until the application is reset. The mark is an
 // ordinary metadata entry, which earlier versions and Kafka Streams commit again.
 
-// incompleteEntryPrefix starts the name of the mark, and of no other entry. The value is unused.
-const incompleteEntryPrefix = "&"
-
+// incompleteEntry returns the name of the mark. Its value is unused.
 func incompleteEntry(store string) string { return hashedEntry(incompleteEntryPrefix, store) }
 
 func isIncompleteEntry(name string) bool { return strings.HasPrefix(name, incompleteEntryPrefix) }

@@ -39,10 +39,8 @@ func stripIndex(name string) string {
 	return generated[:max(0, len(generated)-indexDigits)] + name[len(generated):]
 }
 
-// namePrefix starts the entries of the offset metadata that record names. Their values have From in
-// the upper 32 bits and To in the lower. Kafka Streams preserves entries that it does not know
-// (ST-6).
-const namePrefix = "#"
+// The entries of the offset metadata that start with namePrefix record names. Their values have From
+// in the upper 32 bits and To in the lower. Kafka Streams preserves entries that it does not know (ST-6).
 
 // addGeneratedNames adds the generated names to the offset metadata of partition 0 of each
 // sub-topology and forces a commit, so that checkNames can compare the next deployment with this

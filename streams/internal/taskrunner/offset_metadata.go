@@ -151,13 +151,12 @@ func parseProgress(b []byte) (inputProgress, bool) {
 }
 
 // entries is the map in the metadata of an offset.
-type entries map[string]moldau.Timestamp
-
+//
 // partitionEntryPrefix starts the names of the entries that describe one partition. The others
 // describe the task, and are committed with all its inputs. Earlier versions and Kafka Streams copy
 // all entries to all inputs. So the entries of a partition are valid only if offsetmeta.MarkerEntry
 // shows that this version has committed them.
-const partitionEntryPrefix = "~"
+type entries map[string]moldau.Timestamp
 
 // get returns NoTimestamp for a missing entry.
 func (e entries) get(name string) moldau.Timestamp {

@@ -17,8 +17,8 @@ type readerTime struct {
 }
 
 // deletionTimeEntry returns the name under which the offset metadata has Retained for the clock
-// with the given name. The prefix is arbitrary, and only sets this kind of entry apart.
-func deletionTimeEntry(clock string) string { return hashedEntry("&", clock) }
+// with the given name.
+func deletionTimeEntry(clock string) string { return hashedEntry(deletionTimeEntryPrefix, clock) }
 
 // openReaderTime gives c, which is committed under name, a readerTime if its operator has readers.
 // The store always waits for the inputs in c.Readers, and for the sources in c.ActiveReaders unless

@@ -17,9 +17,7 @@ const (
 	loweredTimestamps
 )
 
-// retimingEntryPrefix starts the name of a processor's entry. A hash of the processor's name follows.
-const retimingEntryPrefix = "%"
-
+// retimingEntry returns the name of a processor's entry.
 func retimingEntry(node string) string { return hashedEntry(retimingEntryPrefix, node) }
 
 // Retiming returns the state of the processor node. If the offset metadata has no room for it,

@@ -71,13 +71,8 @@ type sinkWatermark struct {
 	committed moldau.Timestamp
 }
 
-// sinkEntryPrefix starts the names of the metadata entries with the watermarks of sinks. Earlier
-// versions committed similar ones with legacyHoldPrefix.
-const (
-	sinkEntryPrefix  = ">"
-	legacyHoldPrefix = "<"
-)
-
+// sinkEntry names the metadata entry with the watermark of a sink. Earlier versions committed similar
+// ones with legacyHoldPrefix.
 func sinkEntry(sinkID string) string { return sinkEntryPrefix + sinkID }
 
 // openSinks creates the watermarks of the task's sinks, and removes the entries of sinks that the

@@ -85,11 +85,6 @@ func (t *Task) reportWatermarks(s *progressSnapshot) {
 //   - heldByEntryPrefix and a hash of that name. The value is the partition that holds the
 //     watermark back: the CRC-32 of the topic in the upper 32 bits, and the partition number in the
 //     lower.
-const (
-	watermarkEntryPrefix = "!"
-	heldByEntryPrefix    = "?"
-)
-
 func watermarkEntries(operator string) (timeName, heldByName string) {
 	return watermarkEntryPrefix + operator, hashedEntry(heldByEntryPrefix, operator)
 }
