@@ -185,6 +185,9 @@ func addTableJoinSide[K, V, W, O any](
 	side.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, Change[V]]) {
 		// If this is set, no old value means that the row was absent.
 		exact := side.hasExactOldValues() && side.knowsEmittedRows(t)
+		// The other side may have had a row that it lacks now: with a shared upstream, one update may
+		// delete both rows.
+		mayHaveMatched := sharedUpstream || otherSide.mayLackEmittedRows(t)
 		rows := otherSide.openReader(t)
 		next := openOutput(t)
 		out := new(Record[K, Change[O]])
@@ -201,7 +204,7 @@ func addTableJoinSide[K, V, W, O any](
 				if needsMatch {
 					return
 				}
-			case needsMatch && !sharedUpstream: // with a shared upstream, one update may delete both rows
+			case needsMatch && !mayHaveMatched:
 				return
 			case exact && !r.Value.Old.ok: // neither side had the row, so there is nothing to delete
 				return

@@ -152,11 +152,17 @@ func (t Table[K, V]) hasExactOldValues() bool { return t.supplier == nil || !t.s
 // not so if the old values come from a store that has missed input, for example because a later
 // version of the topology has added it.
 func (t Table[K, V]) knowsEmittedRows(task *taskrunner.Task) bool {
+	hasOldValues := t.isMaterialized() || t.hasExactOldValues()
+	return hasOldValues && !t.mayLackEmittedRows(task)
+}
+
+// mayLackEmittedRows reports whether the table is read from a store that has missed input.
+func (t Table[K, V]) mayLackEmittedRows(task *taskrunner.Task) bool {
 	isIncomplete := func(s *storeSpec) bool { return s.isOptional && task.IsIncomplete(s.name) }
 	if t.isMaterialized() {
-		return !isIncomplete(t.store)
+		return isIncomplete(t.store)
 	}
-	return t.hasExactOldValues() && !slices.ContainsFunc(t.backingStores(), isIncomplete)
+	return slices.ContainsFunc(t.backingStores(), isIncomplete)
 }
 
 // enableOldValues makes the table's changes carry old values and reports whether it succeeded. If

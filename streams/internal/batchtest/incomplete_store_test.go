@@ -102,6 +102,29 @@ func TestNewStoreKeepsDeletions(t *testing.T) {
 	}
 }
 
+// The new store of the other side lacks the row that has matched.
+func TestInnerJoinWithNewStoreKeepsDeletions(t *testing.T) {
+	t.Parallel()
+	joined := func(opts ...streams.DerivedTableOption) func(loopInput) plainTable {
+		return func(in loopInput) plainTable {
+			left := in.table(0, streams.Materialized("left")).Table
+			right := in.table(0, streams.Materialized("right")).Filter(isBefore2000, opts...)
+			return streams.JoinTables(left, right, pair)
+		}
+	}
+	r := startTable(t, joined())
+	r.sendAt("in0", "a", 1000)
+	r.sendAt("in1", "a", 1000)
+	r.settle()
+	r.deployTable(joined(streams.Materialized("filtered")))
+	deletion := record.Record{Key: []byte("a"), Timestamp: 1001}
+	r.sendTo("in0", taskrunner.PartitionOf(deletion.Key, generatedPartitions), deletion)
+	r.settle()
+	if got := r.liveKeys(); len(got) > 0 {
+		t.Errorf("the output has the rows %v, want none", got)
+	}
+}
+
 func TestCompleteStoreOmitsTombstones(t *testing.T) {
 	t.Parallel()
 	filtered := func(in loopInput) plainTable {

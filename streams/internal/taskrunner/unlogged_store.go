@@ -30,7 +30,8 @@ func (t *Task) clearIfStale(ctx context.Context, s *Store) error {
 		t.commitNeeded = t.commitNeeded || !input.IsSetByTool
 	}
 	isKept, err := s.ClearIfStale(ctx, input, store.HistoryID(*t.metadata[historyEntry]))
-	if input.Sum > 0 && !isKept {
+	hasProcessedInput := input.Sum > 0 && !input.IsSetByTool // a reset may set any offsets
+	if hasProcessedInput && !isKept {
 		t.markIncomplete(s)
 	}
 	return err
