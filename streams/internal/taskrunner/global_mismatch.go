@@ -81,11 +81,7 @@ func (t *Task) addGlobalTopicEntries() {
 // clears the entries. The local state cannot serve for this check, because a restart may lose it.
 func (g *globals) checkTopicID(ctx context.Context, t *GlobalTable) error {
 	i := g.instance
-	var offsets []cluster.Offset
-	err := i.retry(ctx, func() (err error) {
-		offsets, err = i.cluster.AllOffsets(ctx, i.config.Application)
-		return err
-	})
+	offsets, err := i.fetchAllOffsets(ctx)
 	if err != nil {
 		return err
 	}

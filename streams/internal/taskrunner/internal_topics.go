@@ -258,11 +258,7 @@ func (i *Instance) ensureSourceTopic(ctx context.Context, name string, source So
 // warnIfTableHasRows is called before the topic of a GroupTable, a TopN or a foreign-key join is created. If the
 // application has processed input before, that operator lacks the rows that its table already has.
 func (i *Instance) warnIfTableHasRows(ctx context.Context, topic string) error {
-	var offsets []cluster.Offset
-	err := i.retry(ctx, func() (err error) {
-		offsets, err = i.cluster.AllOffsets(ctx, i.config.Application)
-		return err
-	})
+	offsets, err := i.fetchAllOffsets(ctx)
 	wasProcessed := func(o cluster.Offset) bool {
 		_, isOwn := checkpointEntries(o) // a reset sets offsets too
 		return isOwn && o.Offset > 0

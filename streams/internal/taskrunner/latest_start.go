@@ -5,7 +5,6 @@ import (
 	"context"
 
 	"github.com/moldau/moldau/internal/proto/offsetmeta"
-	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
 // A source with Source.Latest skips the records that a topic has when the application first reads
@@ -30,11 +29,7 @@ func (i *Instance) fetchInitialPartitions(ctx context.Context) (map[string]int32
 	if len(topics) == 0 {
 		return nil, nil
 	}
-	var offsets []cluster.Offset
-	err := i.retry(ctx, func() (err error) {
-		offsets, err = i.cluster.AllOffsets(ctx, i.config.Application)
-		return err
-	})
+	offsets, err := i.fetchAllOffsets(ctx)
 	if err != nil {
 		return nil, err
 	}

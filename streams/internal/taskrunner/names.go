@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/store"
 )
 
@@ -82,11 +81,7 @@ func (t *Task) restoreEntry(name string, committed moldau.Timestamp) {
 // It runs before any record is read or written. After a shift, a store would start empty or with
 // another store's data, and old and new instances would use different repartition topics.
 func (i *Instance) checkNames(ctx context.Context) error {
-	var offsets []cluster.Offset
-	err := i.retry(ctx, func() (err error) {
-		offsets, err = i.cluster.AllOffsets(ctx, i.config.Application)
-		return err
-	})
+	offsets, err := i.fetchAllOffsets(ctx)
 	if err != nil {
 		return err
 	}

@@ -26,11 +26,7 @@ func (i *Instance) checkOffsets(ctx context.Context) error {
 	if len(partitionCounts) == 0 {
 		return nil
 	}
-	var offsets []cluster.Offset
-	err := i.retry(ctx, func() (err error) {
-		offsets, err = i.cluster.AllOffsets(ctx, i.config.Application)
-		return err
-	})
+	offsets, err := i.fetchAllOffsets(ctx)
 	if err != nil {
 		return err
 	}
@@ -272,4 +268,14 @@ func (ft *Fetcher) refuseReset(ctx context.Context, q *queue, from cluster.Posit
 	}
 	return store.Mismatch(i.config.Application, "the state does not match the input: %v cannot continue at offset "+
 		"%d, because %s", q.TopicPartition, from.Offset, reason)
+}
+
+// fetchAllOffsets returns the committed offsets of the application's group. It retries until ctx is
+// done.
+func (i *Instance) fetchAllOffsets(ctx context.Context) (offsets []cluster.Offset, err error) {
+	err = i.retry(ctx, func() (err error) {
+		offsets, err = i.cluster.AllOffsets(ctx, i.config.Application)
+		return err
+	})
+	return offsets, err
 }

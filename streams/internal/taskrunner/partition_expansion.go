@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/store"
 )
 
@@ -178,11 +177,7 @@ func (i *Instance) checkStorePartitioning(ctx context.Context) error {
 	if len(topics) == 0 {
 		return nil
 	}
-	var offsets []cluster.Offset
-	err := i.retry(ctx, func() (err error) {
-		offsets, err = i.cluster.AllOffsets(ctx, i.config.Application)
-		return err
-	})
+	offsets, err := i.fetchAllOffsets(ctx)
 	if err != nil {
 		return err
 	}

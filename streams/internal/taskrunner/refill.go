@@ -40,11 +40,7 @@ func (t *Task) refillChangelogs() error {
 
 // isCommitted reports whether the local rows of s belong to the committed offsets of its task.
 func (i *Instance) isCommitted(ctx context.Context, s *Store) (bool, error) {
-	var offsets []cluster.Offset
-	err := i.retry(ctx, func() (err error) {
-		offsets, err = i.cluster.AllOffsets(ctx, i.config.Application)
-		return err
-	})
+	offsets, err := i.fetchAllOffsets(ctx)
 	if err != nil {
 		return false, err
 	}

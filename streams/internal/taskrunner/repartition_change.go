@@ -23,11 +23,7 @@ import (
 // checkRepartitionChanges returns an error if the plan has such a change. The patterns must have
 // been resolved.
 func (i *Instance) checkRepartitionChanges(ctx context.Context) error {
-	var offsets []cluster.Offset
-	err := i.retry(ctx, func() (err error) {
-		offsets, err = i.cluster.AllOffsets(ctx, i.config.Application)
-		return err
-	})
+	offsets, err := i.fetchAllOffsets(ctx)
 	if err != nil {
 		return err
 	}
