@@ -175,14 +175,20 @@ func TestMismatchStopsTheApplication(t *testing.T) {
 // TestOlderOffsetsAreNoticed restores a backup of the offsets, with their metadata.
 func TestOlderOffsetsAreNoticed(t *testing.T) {
 	t.Parallel()
-	s := newTestApp(t, wordCount(), 1, "lines", "words")
-	s.must(s.countWords("a"))
+	b := NewBuilder()
+	Source(b, "lines", serde.String, serde.String).GroupByKey().Count()
+	s := newTestApp(t, b, 1, "lines")
+	count := func() error {
+		s.send("lines", 0, record.Record{Key: []byte("a"), Value: []byte("a")})
+		return s.app.RunUntilIdle(s.now)
+	}
+	s.must(count())
 	saved := make(map[moldau.TopicPartition]cluster.Offset)
 	s.cluster.EditOffsets(application, func(o *cluster.Offset) { saved[o.TopicPartition] = *o })
-	s.must(s.countWords("a"))
+	s.must(count())
 	s.cluster.EditOffsets(application, func(o *cluster.Offset) { *o = saved[o.TopicPartition] })
 	s.restart()
-	if err := s.countWords("a"); err == nil || !strings.Contains(err.Error(), "is ahead of the input offsets") {
+	if err := count(); err == nil || !strings.Contains(err.Error(), "is ahead of the input offsets") {
 		t.Errorf("got %v", err)
 	}
 }

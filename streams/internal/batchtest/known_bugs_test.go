@@ -24,8 +24,8 @@ func (r textRun) must(err error) {
 	}
 }
 
-// putAborted writes a record to the topic in, in a transaction that is aborted.
-func (r textRun) putAborted(partition int32, at time.Time) {
+// putAborted writes a record in a transaction that is aborted.
+func (r textRun) putAborted(topic string, partition int32, at time.Time) {
 	ctx := r.t.Context()
 	identity, err := r.cluster.InitProducer(ctx, "aborting", time.Minute)
 	r.must(err)
@@ -37,7 +37,7 @@ func (r textRun) putAborted(partition int32, at time.Time) {
 	b.Add(record.Record{Key: []byte("x"), Value: []byte("x"), Timestamp: moldau.Timestamp(at.UnixMilli())})
 	batch, err := b.Build(nil)
 	r.must(err)
-	to := moldau.TopicPartition{Topic: "in", Partition: partition}
+	to := moldau.TopicPartition{Topic: topic, Partition: partition}
 	_, err = r.cluster.Produce(ctx, "aborting", []cluster.Batch{{TopicPartition: to, Records: batch}})
 	r.must(err)
 	_, err = r.cluster.EndTransaction(ctx, cluster.Transaction{ID: "aborting", Identity: identity}, false)
@@ -60,7 +60,7 @@ func (r textRun) expectValues(want ...string) {
 func TestPartitionEndsWithUnprocessedRecords(t *testing.T) {
 	forEachGrouping(t, func(t *testing.T, plan *taskrunner.Plan) {
 		for _, putUnprocessed := range []func(r textRun, partition int32){
-			func(r textRun, partition int32) { r.putAborted(partition, minute(500)) },
+			func(r textRun, partition int32) { r.putAborted("in", partition, minute(500)) },
 			func(r textRun, partition int32) { r.put("in", int(partition), time.UnixMilli(-5), "x") },
 		} {
 			r := newTextRun(t, 2)

@@ -169,18 +169,16 @@ func TestPatternTopicIsRecreated(t *testing.T) {
 
 func TestOlderOffsetsOfOneInputAreRestored(t *testing.T) {
 	t.Parallel()
-	for _, group := range []func(textStream) streams.GroupedStream[string, string]{byKey, byValue} {
+	for want, group := range map[string]func(textStream) streams.GroupedStream[string, string]{
+		"are from different commits": byKey,
+		wereRestored:                 byValue,
+	} {
 		r := startTwoTopicRun(t, group)
-		saved := make(map[moldau.TopicPartition]cluster.Offset)
-		r.cluster.EditOffsets(application, func(o *cluster.Offset) { saved[o.TopicPartition] = *o })
+		restore := r.saveOffsets()
 		r.put("in", 0, minute(0), "a")
 		r.settle()
-		r.cluster.EditOffsets(application, func(o *cluster.Offset) {
-			if o.Topic == "in" {
-				*o = saved[o.TopicPartition]
-			}
-		})
-		r.expectRefusal("are from different commits")
+		restore(func(p moldau.TopicPartition) bool { return p.Topic == "in" })
+		r.expectRefusal(want)
 		r.accept()
 		r.expectRestart()
 	}

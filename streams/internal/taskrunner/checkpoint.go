@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"hash/crc32"
+	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -198,11 +199,11 @@ func (t *Task) fitOptionalStoreEntries() {
 // fitTopicEntries chooses the topics whose entries recordCommittedTopics adds later.
 func (t *Task) fitTopicEntries() {
 	t.checkpoint.growths = t.worker.instance.outputGrowths.Load()
-	if t.ID.Partition != 0 || !t.sub.hasChangelog() {
+	if !t.describesApplication() {
 		return
 	}
 	counts := t.worker.instance.topicsFeedingState()
-	t.dropOtherTopicEntries(counts)
+	t.dropEntriesOfOtherTopics(topicEntryPrefix, topicEntry, maps.Keys(counts))
 	for _, topic := range slices.Sorted(maps.Keys(counts)) {
 		if !t.budget.reserveOptional(topicEntry(topic)) {
 			delete(counts, topic)
@@ -211,15 +212,19 @@ func (t *Task) fitTopicEntries() {
 	t.checkpoint.uncommitted = counts
 }
 
-// dropOtherTopicEntries drops the entries of the topics that are not in counts. Those are topics of
-// a pattern that were deleted while the task was open.
-func (t *Task) dropOtherTopicEntries(counts map[string]int32) {
+// describesApplication reports whether the task's checkpoint also has entries about the inputs of
+// other tasks.
+func (t *Task) describesApplication() bool { return t.ID.Partition == 0 && t.sub.hasChangelog() }
+
+// dropEntriesOfOtherTopics drops the entries with a prefix, except for those of the given topics. The
+// others are topics of a pattern that were deleted while the task was open.
+func (t *Task) dropEntriesOfOtherTopics(prefix string, entryOf func(topic string) string, topics iter.Seq[string]) {
 	isCurrent := make(map[string]bool)
-	for topic := range counts {
-		isCurrent[topicEntry(topic)] = true
+	for topic := range topics {
+		isCurrent[entryOf(topic)] = true
 	}
 	for name := range t.budget.hasRoom {
-		if strings.HasPrefix(name, topicEntryPrefix) && !isCurrent[name] {
+		if strings.HasPrefix(name, prefix) && !isCurrent[name] {
 			t.budget.releaseOptional(name)
 			delete(t.metadata, name)
 		}
@@ -253,19 +258,19 @@ func (t *Task) guardInput(in *inputPartition) error {
 	_, hasCheckpoint := found[offsetEntry]
 	t.checkpoint.isFirst = t.checkpoint.isFirst || !hasCheckpoint
 	in.queue.guard = positionGuard{
-		feedsState: true,
-		isArmed:    hasCheckpoint, // otherwise the first successful fetch arms it
-		initialEnd: moldau.Offset(found[initialEndEntry]),
+		feedsState:   true,
+		hasRetention: !in.source.Internal,
+		isArmed:      hasCheckpoint, // otherwise the first successful fetch arms it
+		initialEnd:   moldau.Offset(found[initialEndEntry]),
 	}
-	// A new application may lose the records below initialEnd to retention without an error.
-	if !hasCheckpoint && !in.source.Internal { // repartition topics have no retention
+	if !hasCheckpoint {
 		in.queue.guard.initialEnd = t.bounds[p].HighWatermark
 	}
 	// The fetcher does not have the queue yet, so this needs no lock.
 	in.queue.mu.topic = t.bounds[p].ID // lets the fetcher notice that the topic is recreated later
 	before := found[topicIDEntry]
-	now := hashTopicID(t.bounds[p].ID)
-	isRecreated := before != 0 && now != 0 && before != now
+	in.topicID = hashTopicID(t.bounds[p].ID)
+	isRecreated := before != 0 && in.topicID != 0 && before != in.topicID
 	if isRecreated && in.position > 0 {
 		return store.Mismatch(t.worker.instance.config.Application, "the state does not match the input: topic %s "+
 			"was deleted and recreated after offset %d of %v was committed", p.Topic, in.position, p)

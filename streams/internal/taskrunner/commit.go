@@ -55,6 +55,7 @@ func (w *Worker) commit() error {
 	// Note in the offset metadata which input topics have an offset for every partition, so that a
 	// later run can tell if offsets were deleted.
 	w.recordCommittedTopics()
+	w.recordPolledPositionSums() // they reveal that older offsets were restored
 	if !w.needsCommit() {
 		w.maybePurge() // deletes the records of internal topics that are no longer needed
 		return nil

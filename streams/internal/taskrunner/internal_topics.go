@@ -71,6 +71,9 @@ func (i *Instance) prepareTopics(ctx context.Context) error {
 	if err := i.checkStorePartitioning(ctx); err != nil {
 		return err
 	}
+	if err := i.checkRepartitionTails(ctx); err != nil {
+		return err
+	}
 	if err := i.updateTopicConfigs(ctx); err != nil {
 		return err
 	}

@@ -64,6 +64,9 @@ func (i *Instance) checkOffsets(ctx context.Context) error {
 			}
 		}
 	}
+	if err := i.checkPositionSums(decodeOffsets(offsets)); err != nil {
+		return err
+	}
 	return i.checkChangelogsHaveOffsets(ctx, own)
 }
 
@@ -245,13 +248,14 @@ type positionGuard struct {
 	// initialEnd is where the partition ended when its first checkpoint was made. A new application
 	// starts at the records that retention deletes next. It may miss any of those below initialEnd,
 	// as it would have if it had started later.
-	initialEnd moldau.Offset
+	initialEnd   moldau.Offset
+	hasRetention bool // false for a repartition topic
 }
 
 // allowsReset reports whether the fetcher may move the position. recreated says that the topic was
 // deleted and recreated.
 func (g *positionGuard) allowsReset(from, to moldau.Offset, recreated bool) bool {
-	skipsInitialRecords := !recreated && from < to && to <= g.initialEnd
+	skipsInitialRecords := g.hasRetention && !recreated && from < to && to <= g.initialEnd
 	return !g.isArmed || to == from || skipsInitialRecords
 }
 

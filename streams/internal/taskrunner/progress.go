@@ -32,6 +32,7 @@ type progressSnapshot struct {
 	sinks            map[*Sink]sinkProgress      // the watermarks that the writing tasks have committed
 	upstream         map[string]upstreamProgress // of other applications that write our input
 	highestEntries   map[int]entries             // by sub-topology, the maximum of each metadata entry
+	positionSums     positionSums                // of the committed offsets
 	cuts             []cutProgress               // newest first
 	// laneFloors has, for each lane of a repartition topic, the lowest timestamp that its writer
 	// may still send.
@@ -78,6 +79,7 @@ func newProgressSnapshot(now time.Time, sources []trackedSource, offsets []commi
 		sources:        sources,
 		partitions:     make(map[moldau.TopicPartition]partitionProgress, len(bounds)),
 		highestEntries: make(map[int]entries),
+		positionSums:   sumPositions(offsets),
 	}
 	for _, b := range bounds {
 		s.partitions[b.TopicPartition] = partitionProgress{

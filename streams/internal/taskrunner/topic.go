@@ -43,21 +43,22 @@ func (t *Task) Topic(name string, internal bool) *Topic {
 		}
 	}
 	repartition := &Topic{topicBuffers: topic.topicBuffers, end: new(headerBuffer)}
-	// A reader that merges by timestamp must know which task wrote each record, and its watermark.
 	reader := t.sub.RepartitionSinks[name] // describes the source that reads the topic
-	if reader != nil && reader.Ordered {
-		// All sink nodes of the task that write this topic share one writer.
-		repartition.writer = Once(t, reader, func() *repartitionWriter {
-			watermark := t.sinkWatermark(reader.Sink).entry // points to the value that the task commits
-			return &repartitionWriter{partition: t.ID.Partition, watermark: watermark}
-		})
-		// An operator may get the same record twice: through this topic (the copy), and through one
-		// that its task writes to itself so as not to wait for the copies (the original). A further
-		// header then names the original, which must come first. Otherwise a stream's lookup could
-		// find the table update that results from the same record.
-		if len(reader.CopyOf) > 0 {
-			repartition.writer = t.newCopyWriter(reader, repartition.writer)
-		}
+	if reader == nil {
+		return repartition
+	}
+	// All sink nodes of the task that write this topic share one writer.
+	writer := Once(t, reader, func() *repartitionWriter { return t.newRepartitionWriter(reader) })
+	if writer == nil {
+		return repartition
+	}
+	repartition.writer = writer
+	// An operator may get the same record twice: through this topic (the copy), and through one
+	// that its task writes to itself so as not to wait for the copies (the original). A further
+	// header then names the original, which must come first. Otherwise a stream's lookup could
+	// find the table update that results from the same record.
+	if reader.Ordered && len(reader.CopyOf) > 0 {
+		repartition.writer = t.newCopyWriter(reader, writer)
 	}
 	return repartition
 }

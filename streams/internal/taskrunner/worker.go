@@ -53,6 +53,8 @@ type Worker struct {
 	pacer    commitPacer  // keeps slow user functions from delaying a commit
 	early    earlyCommits // spaces the commits that happen when all input is processed
 	purgeAt  moldau.Timestamp
+	// positionSumsAt is when the tasks next update their sums of the group's offsets.
+	positionSumsAt moldau.Timestamp
 
 	// The current iteration.
 	now          moldau.Timestamp // the wall-clock time at which it began
@@ -141,6 +143,7 @@ func (w *Worker) run(ctx context.Context) error {
 // reprocesses the records.
 func (w *Worker) drain() error {
 	w.purgeAt = 0 // purge now, because there may be no next owner to do it
+	w.recordFinalPositionSums()
 	err := w.commit()
 	if err != nil && w.ctx.Err() == nil && isResolvedByReprocessing(err) {
 		w.instance.log("final commit was rejected", err)
