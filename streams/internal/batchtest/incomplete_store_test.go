@@ -5,8 +5,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moldau/moldau/internal/proto/offsetmeta"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/state"
 )
@@ -97,6 +99,41 @@ func TestNewStoreKeepsDeletions(t *testing.T) {
 			r.settle()
 			if got := r.liveKeys(); !slices.Equal(got, []string{"c"}) {
 				t.Errorf("the output has the rows %v, want only c", got)
+			}
+		})
+	}
+}
+
+// A tool such as kafka-consumer-groups erases the metadata that says that the store lacks the row.
+func TestErasedMetadataKeepsDeletions(t *testing.T) {
+	t.Parallel()
+	stored := streams.Materialized("stored")
+	for name, c := range map[string]struct {
+		options  []streams.TableSourceOption
+		metadata string
+	}{
+		"accepted":     {options: []streams.TableSourceOption{stored}, metadata: offsetmeta.Accept("")},
+		"no changelog": {options: []streams.TableSourceOption{stored, streams.WithLoggingDisabled()}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := startTable(t, func(in loopInput) plainTable { return in.table(0).Filter(isBefore2000) })
+			r.sendAt("in0", "a", 1000)
+			r.settle()
+			withStore := func(in loopInput) plainTable { return in.table(0, c.options...).Filter(isBefore2000) }
+			r.deployTable(withStore)
+			r.sendToAllPartitions("in0", 2000)
+			r.settle()
+
+			r.cluster.EditOffsets(application, func(o *cluster.Offset) { o.Metadata = c.metadata })
+			r.deployTable(withStore)
+			r.sendToAllPartitions("in0", 2001)
+			r.settle()
+			r.deployTable(withStore) // each task has now committed its own metadata again
+			r.sendAt("in0", "a", 2002)
+			r.settle()
+			if got := r.liveKeys(); len(got) > 0 {
+				t.Errorf("the output has the rows %v, want none", got)
 			}
 		})
 	}

@@ -3,6 +3,9 @@ package taskrunner
 import (
 	"slices"
 	"strings"
+
+	"github.com/moldau/moldau/internal/proto/offsetmeta"
+	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
 // A store is incomplete if its task has processed input that the store does not reflect. An earlier
@@ -18,8 +21,8 @@ func incompleteEntry(store string) string { return hashedEntry(incompleteEntryPr
 
 func isIncompleteEntry(name string) bool { return strings.HasPrefix(name, incompleteEntryPrefix) }
 
-// IsIncomplete reports whether the named store has ever missed input of the task. Operators call it
-// when they open.
+// IsIncomplete reports whether the named store may ever have missed input of the task. Operators
+// call it when they open.
 func (t *Task) IsIncomplete(store string) bool {
 	name := incompleteEntry(store)
 	delete(t.unusedEntries, name)
@@ -40,4 +43,19 @@ func (t *Task) markIncomplete(s *Store) {
 	*t.metadataEntry(name) = 0
 	t.unusedEntries[name] = true
 	t.newlyIncomplete = append(t.newlyIncomplete, s.Spec().Name)
+}
+
+// assumeIncompleteIfErased marks all stores if a tool has erased the metadata of the task's offsets,
+// and with it any marks. A needless mark costs only some tombstones. Offsets at 0 that were not
+// accepted are those of a reset, after which the stores get all input.
+func (t *Task) assumeIncompleteIfErased() {
+	input := t.consumedInput()
+	isAccepted := func(o cluster.Offset) bool { return offsetmeta.IsPlaceholder(o.Metadata) }
+	mayHaveRun := input.Sum > 0 || slices.ContainsFunc(t.committed, isAccepted)
+	if !input.IsSetByTool || !mayHaveRun {
+		return
+	}
+	for _, spec := range t.sub.Stores {
+		t.restoreEntry(incompleteEntry(spec.Name), 0)
+	}
 }

@@ -215,6 +215,7 @@ func (w *Worker) restoreTask(
 	if err := t.checkOffsetsAreOfOneCommit(); err != nil {
 		return nil, t.ruleOutTakeover(ctx, err)
 	}
+	t.assumeIncompleteIfErased()
 	for _, spec := range t.sub.Stores {
 		s := w.instance.stores.Store(spec, id.Partition)
 		if err := t.restoreStore(ctx, s, prior.changelogs[s.Changelog()], now); err != nil {
