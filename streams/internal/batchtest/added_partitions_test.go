@@ -196,3 +196,32 @@ func TestToolSetsOffsetOfInputAddedAtRunTime(t *testing.T) {
 		})
 	}
 }
+
+// Once an added partition has had an offset, it starts at its end without one, as the others do.
+func TestFromLatestSkipsAddedPartitionWhoseOffsetWasDeleted(t *testing.T) {
+	t.Parallel()
+	for name, adopt := range map[string]func(textRun){
+		"while stopped": textRun.expectRestart,
+		"while running": func(r textRun) { r.advance(time.Minute) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newTextRun(t, 1)
+			r.start(2, build(t, forwardFromLatest("in")).Plan(), textConfig())
+			r.settle()
+			r.cluster.Grow("in", 1)
+			r.put("in", 1, minute(0), "a")
+			adopt(r)
+			r.expectForwarded("a")
+
+			r.cluster.EditOffsets(application, func(o *cluster.Offset) {
+				if o.Partition == 1 {
+					o.Offset = -1
+				}
+			})
+			r.expectRestart()
+			r.put("in", 1, minute(1), "b")
+			r.settle()
+			r.expectForwarded("a b")
+		})
+	}
+}

@@ -12,6 +12,9 @@ import (
 // missing offset does not tell the two apart, because tasks make their first commits at different
 // times. Each offset of such a source therefore says how many partitions its topic had at first. A
 // topic without any offset starts anew.
+//
+// An added partition joins that count once it has an offset. If the offset is deleted later, the
+// partition thus starts at its end like the others, and its records are not processed again.
 
 // initialPartitionsEntry holds that partition count.
 const initialPartitionsEntry = partitionEntryPrefix + "b"
@@ -36,29 +39,78 @@ func (i *Instance) fetchInitialPartitions(ctx context.Context) (map[string]int32
 	decoded := decodeOffsets(offsets)
 	counts := make(map[string]int32)
 	for _, topic := range topics {
-		counts[topic] = i.findInitialPartitions(topic, decoded)
+		current, _ := i.cachedPartitionCount(topic)
+		counts[topic] = findInitialPartitions(topic, decoded, current)
 	}
 	return counts, nil
 }
 
-// findInitialPartitions returns the current count if no task has committed an offset for the topic.
-func (i *Instance) findInitialPartitions(topic string, offsets []committedOffset) int32 {
+// findInitialPartitions returns the recorded count, plus the following partitions that have an
+// offset. It returns fallback if no task has committed an offset for the topic.
+func findInitialPartitions(topic string, offsets []committedOffset, fallback int32) int32 {
 	var recorded, inferred int32
+	hasOffset := make(map[int32]bool)
 	for _, o := range offsets {
 		_, isOfThisLibrary := o.entries[offsetmeta.MarkerEntry]
 		if !isOfThisLibrary || o.Topic != topic {
 			continue
 		}
+		hasOffset[o.Partition] = true
 		count := int32(o.entries[initialPartitionsEntry])
-		switch {
-		case count == 0: // an earlier version, or a source without Source.Latest, has committed it
+		recorded = max(recorded, count)
+		if count == 0 { // an earlier version, or a source without Source.Latest, has committed it
 			inferred = max(inferred, o.Partition+1)
-		case recorded == 0 || count < recorded:
-			recorded = count
 		}
 	}
-	current, _ := i.cachedPartitionCount(topic)
-	return cmp.Or(recorded, inferred, current)
+	count := cmp.Or(recorded, inferred, fallback)
+	for hasOffset[count] {
+		count++
+	}
+	return count
+}
+
+// raiseInitialPartitions adds the partitions that have got an offset to the counts that the worker's
+// tasks commit. The task of an added partition commits as soon as it is open, so this sends requests
+// only for a short time after a topic has grown.
+func (w *Worker) raiseInitialPartitions() {
+	i := w.instance
+	var offsets []committedOffset
+	for _, t := range w.tasks {
+		for _, in := range t.inputs {
+			if !i.lacksAddedPartitions(in) {
+				continue
+			}
+			if offsets == nil {
+				offsets = w.tryFetchOffsets()
+			}
+			if offsets == nil {
+				return // the next commit tries again
+			}
+			count := findInitialPartitions(in.queue.Topic, offsets, in.initialPartitions)
+			t.commitNeeded = t.commitNeeded || count > in.initialPartitions
+			in.initialPartitions = max(in.initialPartitions, count)
+		}
+	}
+}
+
+// lacksAddedPartitions reports whether the topic has more partitions than the count that in commits.
+func (i *Instance) lacksAddedPartitions(in *inputPartition) bool {
+	if !in.source.Latest {
+		return false
+	}
+	current, _ := i.cachedPartitionCount(in.queue.Topic)
+	return in.initialPartitions < current
+}
+
+// tryFetchOffsets returns the offsets of the application's group, or nil if the request fails.
+func (w *Worker) tryFetchOffsets() []committedOffset {
+	ctx, cancel := context.WithTimeout(w.ctx, optionalRequestTimeout)
+	defer cancel()
+	offsets, err := w.instance.cluster.AllOffsets(ctx, w.instance.config.Application)
+	if err != nil {
+		return nil
+	}
+	return decodeOffsets(offsets)
 }
 
 // wasAddedLater reports whether an input was added after the application first read its topic, or
