@@ -178,6 +178,9 @@ func suppress[K, V any](
 			task.Fail(n.name, err)
 		}
 		task.RecoverClock(s.streamTime, store, suppressedEntryTime)
+		if err := s.adoptInterval(); err != nil {
+			task.Fail(n.name, err)
+		}
 		// The clock can also advance without a record.
 		s.streamTime.OnAdvance(s.emitExpired)
 		return func(r *Record[K, Change[V]]) {
@@ -237,6 +240,7 @@ type suppressBuffer[K, V any] struct {
 	wait           moldau.Timestamp
 	windowEnd      func(K) moldau.Timestamp // nil to wait from the first change
 	early          earlyResults             // from EmitEarly; if set, the buffer time is when a change is due
+	hasEarlyRows   bool                     // this or an earlier version of the topology has EmitEarly
 	mayReorder     bool                     // updates can arrive after their window closed
 	exactOldValues bool                     // no old value means that the row was absent
 	maxRecords     int                      // 0 for no limit
@@ -458,12 +462,7 @@ func (s *suppressBuffer[K, V]) process(r *Record[K, Change[V]]) error {
 	buffered := &row.value
 	if !row.present {
 		row.present = true
-		*buffered = suppressedRecord{bufferTime: r.Timestamp, prior: old}
-		if emitsEarly {
-			buffered.bufferTime = s.early.dueTime(max(r.Timestamp, s.streamTime.Now()), s.windowEnd(r.Key))
-		} else if s.windowEnd != nil {
-			buffered.bufferTime = s.windowEnd(r.Key)
-		}
+		*buffered = suppressedRecord{bufferTime: s.bufferTimeOf(r.Key, r.Timestamp), prior: old}
 		// An expiry key is the encoded time, followed by the serialized key.
 		s.expiry.add(expiryPrefix(buffered.bufferTime) + row.rawKey)
 		s.count++
@@ -480,6 +479,17 @@ func (s *suppressBuffer[K, V]) process(r *Record[K, Change[V]]) error {
 	}
 	s.cache.markDirty(row)
 	return s.emitExpired()
+}
+
+// bufferTimeOf returns the buffer time of a change of key at ts, if the key is not buffered yet.
+func (s *suppressBuffer[K, V]) bufferTimeOf(key K, ts moldau.Timestamp) moldau.Timestamp {
+	switch {
+	case s.windowEnd == nil:
+		return ts
+	case s.early.interval > 0:
+		return s.early.dueTime(max(ts, s.streamTime.Now()), s.windowEnd(key))
+	}
+	return s.windowEnd(key)
 }
 
 // emitExpired emits the changes whose wait has ended, and the oldest ones while the buffer exceeds
@@ -515,7 +525,7 @@ func (s *suppressBuffer[K, V]) release(row *cacheEntry[K, suppressedRecord]) {
 	s.cache.remove(row)
 	row.time = buffered.time
 	s.count--
-	mayHaveEmittedEarly := s.early.interval > 0 && (buffered.prior != nil || !s.exactOldValues)
+	mayHaveEmittedEarly := s.hasEarlyRows && (buffered.prior != nil || !s.exactOldValues)
 	mayHaveEmitted := s.windowEnd == nil || mayHaveEmittedEarly
 	if buffered.new == nil && !mayHaveEmitted {
 		return // no tombstone is needed

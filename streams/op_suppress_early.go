@@ -1,6 +1,7 @@
 package streams
 
 import (
+	"bytes"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -14,8 +15,8 @@ import (
 // result has exactly the records before its multiple, live and in a replay. A record that is out of
 // order counts in a later result. For that, all upstream tables emit each update, as with EmitEach.
 //
-// If a later version of the topology adds or removes EmitEarly or changes the interval, the rows that
-// are buffered keep their schedule once. They may skip early results, or have an additional one.
+// A later version of the topology may add or remove EmitEarly or change the interval. That also applies
+// to the rows that are buffered, from the next multiple on.
 func EmitEarly(interval time.Duration) SuppressWindowsOption {
 	return optionFunc(func(o *options) { o.earlyInterval = Some(interval) })
 }
@@ -32,4 +33,28 @@ type earlyResults struct {
 // be the zero value. Build rejects an interval below 1 ms.
 func (e earlyResults) dueTime(ts, end moldau.Timestamp) moldau.Timestamp {
 	return min(ts-floorMod(ts, e.interval)+e.interval, end+e.grace)
+}
+
+// adoptInterval gives the buffered changes new buffer times if EmitEarly was added, removed or given
+// another interval. Their previous expiry keys become stale, and emitExpired ignores those.
+func (s *suppressBuffer[K, V]) adoptInterval() error {
+	hasChanged, wasEverOn := s.task.ReplaceSetting(s.cache.store.Spec().Name, s.early.interval)
+	s.hasEarlyRows = wasEverOn
+	if !hasChanged || s.windowEnd == nil {
+		return nil
+	}
+	return s.cache.store.Each(nil /* low */, nil /* high */, func(key, _ []byte, _ moldau.Timestamp) (bool, error) {
+		row, err := s.cache.lookupBytes(bytes.Clone(key)) // the decoded key may refer to these bytes
+		if err != nil {
+			return false, err
+		}
+		bufferTime := s.bufferTimeOf(row.key, row.value.time)
+		if bufferTime != row.value.bufferTime {
+			s.cache.markDirty(row)
+			row.value.bufferTime = bufferTime
+			row.time = row.value.time
+			s.expiry.add(expiryPrefix(bufferTime) + row.rawKey)
+		}
+		return true, nil
+	})
 }

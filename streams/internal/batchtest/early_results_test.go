@@ -1,6 +1,7 @@
 package batchtest
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -56,5 +57,76 @@ func TestEarlyResultsOfBacklog(t *testing.T) {
 				t.Errorf("the results are %v, want %v", got, want)
 			}
 		})
+	}
+}
+
+// earlyEvery returns the options for early results at an interval. 0 means none.
+func earlyEvery(minutes time.Duration) []streams.SuppressWindowsOption {
+	if minutes == 0 {
+		return nil
+	}
+	return []streams.SuppressWindowsOption{streams.EmitEarly(minutes * time.Minute)}
+}
+
+// The window is buffered when the topology changes, after five of its records.
+func TestChangedEarlyResults(t *testing.T) {
+	t.Parallel()
+	counts := func(interval time.Duration) *streams.Builder {
+		b := streams.NewBuilder()
+		hourly := streams.CountWindows(byKey(textSource(b, "in")), streams.Tumbling(time.Hour))
+		format := func(w streams.Windowed[string], n int64) (string, string) { return w.Key, fmt.Sprint(n) }
+		streams.Map(streams.SuppressUntilWindowCloses(hourly, earlyEvery(interval)...).ToStream(), format).To("out")
+		return b
+	}
+	for name, c := range map[string]struct {
+		before, after time.Duration
+		want          string
+	}{
+		"added":     {after: 20, want: "20 40 60"},
+		"removed":   {before: 20, want: "60"},
+		"shorter":   {before: 30, after: 20, want: "20 40 60"},
+		"longer":    {before: 20, after: 30, want: "30 60"},
+		"unchanged": {before: 20, after: 20, want: "20 40 60"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := newTextRun(t, 1)
+			r.start(1, build(t, counts(c.before)).Plan(), textConfig())
+			for m := range 60 {
+				r.putMinutes(m)
+				if m == 4 {
+					r.deploy(counts(c.after))
+					r.settle()
+					r.expectRestart()
+				}
+			}
+			r.runBounded(false /* keepOpen */)
+			r.expectForwarded(c.want)
+		})
+	}
+}
+
+// The row has had an early result, so its deletion needs a tombstone.
+func TestRemovedEmitEarlyKeepsDeletions(t *testing.T) {
+	t.Parallel()
+	rare := func(interval time.Duration) *streams.Builder {
+		b := streams.NewBuilder()
+		hourly := streams.CountWindows(byKey(textSource(b, "in")), streams.Tumbling(time.Hour))
+		hourly = hourly.Filter(func(_ streams.Windowed[string], n int64) bool { return n < 3 })
+		updates := streams.SuppressUntilWindowCloses(hourly, earlyEvery(interval)...).ToStream()
+		updates.To("out")
+		return b
+	}
+	r := newTextRun(t, 1)
+	r.start(1, build(t, rare(10)).Plan(), textConfig())
+	r.putMinutes(0, 11)
+	if got := r.liveKeys(); len(got) != 1 {
+		t.Fatalf("the output has the rows %q, want an early result", got)
+	}
+	r.deploy(rare(0))
+	r.putMinutes(12)
+	r.runBounded(false /* keepOpen */)
+	if got := r.liveKeys(); len(got) > 0 {
+		t.Errorf("the output has the rows %q, want none", got)
 	}
 }
