@@ -75,7 +75,7 @@ func (s *storeSpec) resolve(c AnyContext) (t *taskrunner.Task, n *node, ok bool)
 // with the task's other effects.
 type KeyValueHandle[K, V any] struct {
 	task    *taskrunner.Task
-	context AnyContext
+	context AnyContext // nil for the deadlines of timers
 	cache   *entryCache[K, V]
 	expiry  *rowExpiry[K, V] // nil without a time to live
 }
@@ -118,18 +118,15 @@ func (h *KeyValueHandle[K, V]) set(key K, value V, present bool) error {
 		return err
 	}
 	ts := changelogTimestamp(h.task)
+	if present && h.context != nil {
+		ts = h.rowTime(entry)
+	}
 	expires := h.expiry != nil && present
 	if expires {
-		// The time to live starts at the timestamp of the processor's record or timer, but not
-		// after stream time.
-		ts = h.context.writeTime()
 		if entry.present && h.expiry.ttl.hasExpired(entry.time, ts) {
 			// The write deletes the expired value. A read for a time before its expiry may now miss
 			// it, and this lets the metrics count that read as late.
 			h.expiry.deletions.record(h.expiry.ttl.expiryOf(entry.time))
-		}
-		if entry.present {
-			ts = max(ts, entry.time)
 		}
 		h.expiry.beforeWrite(entry, ts) // schedules the entry's removal
 	}
@@ -143,6 +140,24 @@ func (h *KeyValueHandle[K, V]) set(key K, value V, present bool) error {
 	// The write advances the store's event time, which may make other entries due for removal.
 	h.expiry.clock.Observe(h.context.writeTime())
 	return h.expiry.removeDue()
+}
+
+// rowTime returns the timestamp that entry gets from a write, at which its time to live starts. That
+// is the highest timestamp of the records and timers that have written it, but not after stream time.
+//
+// A store without a time to live keeps it only in the cache and the changelog, from where it is
+// loaded if one is added. For a row that has left the cache, stream time is the closest value with
+// which the row cannot expire too early.
+func (h *KeyValueHandle[K, V]) rowTime(entry *cacheEntry[K, V]) moldau.Timestamp {
+	ts := h.context.writeTime()
+	isTimeUnknown := h.expiry == nil && entry.time == 0
+	switch {
+	case !entry.present:
+		return ts
+	case isTimeUnknown:
+		return max(ts, h.task.StreamTime)
+	}
+	return max(ts, entry.time)
 }
 
 // changelogTimestamp returns the timestamp for a processor's store write: that of the current

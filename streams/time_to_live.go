@@ -1,6 +1,7 @@
 package streams
 
 import (
+	"errors"
 	"math"
 	"time"
 
@@ -185,11 +186,17 @@ type storeExpiryKey struct{ *storeSpec }
 // openStoreExpiry returns the rowExpiry of a KeyValueStore, or nil if it has no time to live. Its
 // clock has the watermark of the processors that use the store.
 func openStoreExpiry[K, V any](t *taskrunner.Task, n *node, spec *storeSpec, cache *entryCache[K, V]) *rowExpiry[K, V] {
-	if spec.timeToLive.length == 0 {
-		return nil
-	}
 	return taskrunner.Once(t, storeExpiryKey{spec}, func() *rowExpiry[K, V] {
+		if spec.timeToLive.length == 0 {
+			t.DropUnusedClock(spec.name) // so that a time to live which is added again counts as new
+			return nil
+		}
 		clock := t.Clock(t.StoreClock(spec.name).Node(), spec.name, spec.timeToLive.grace)
+		if clock.IsNew() && !cache.complete { // a cache starts complete if its store is empty
+			cache.store.Warn("rows may outlive their time to live in store "+spec.name, errors.New("if the time to "+
+				"live was just added, a row that was written out of order or refilled into the changelog counts from "+
+				"the stream time of that moment; for exact results, reset the application"))
+		}
 		expiry := openRowExpiry(t, n, cache, spec.timeToLive, clock, cache.remove)
 		clock.OnAdvance(expiry.removeDue)
 		return expiry

@@ -2,10 +2,13 @@ package batchtest
 
 import (
 	"fmt"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/internal/logtest"
 	"github.com/moldau/moldau/streams/serde"
 )
 
@@ -85,4 +88,70 @@ func TestInitAfterARestartWritesAtTheWatermark(t *testing.T) {
 	r.put("in", 0, minute(35), "get")
 	r.settle()
 	r.expectValues("34 true", "35 false")
+}
+
+// The row is written at minute 19, and then out of order.
+func TestAddedTimeToLiveCountsFromTheHighestTimestamp(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"cached", "restarted", "refilled"} {
+		t.Run(kind, func(t *testing.T) {
+			r := newTextRun(t, 1)
+			r.start(1, build(t, storeUser(nil /* seeds */)).Plan(), textConfig())
+			r.put("in", 0, minute(19), "put")
+			r.settle()
+			if kind == "restarted" {
+				r.expectRestart()
+			}
+			r.put("in", 0, minute(11), "put")
+			r.settle()
+			if kind == "refilled" {
+				r.cluster.DeleteTopic(application + "-rows-changelog")
+				r.expectRestart()
+			}
+			r.deploy(storeUser(nil /* seeds */, streams.TimeToLive(10*time.Minute)))
+			r.put("in", 0, minute(28), "get")
+			r.put("in", 0, minute(29), "get")
+			r.settle()
+			r.expectValues("28 true", "29 false")
+		})
+	}
+}
+
+// countWarnings counts the log messages that contain text, from the next start of the instances on.
+func (r *generatedRun) countWarnings(text string) *atomic.Int32 {
+	warnings := new(atomic.Int32)
+	for _, i := range r.instances {
+		i.config.Logger = logtest.To(func(msg string, _ error) {
+			if strings.Contains(msg, text) {
+				warnings.Add(1)
+			}
+		})
+	}
+	return warnings
+}
+
+func TestAddedTimeToLiveIsReported(t *testing.T) {
+	t.Parallel()
+	expiring := storeUser(nil /* seeds */, streams.TimeToLive(time.Hour))
+	r := newTextRun(t, 1)
+	r.start(1, build(t, expiring).Plan(), textConfig())
+	warnings := r.countWarnings("rows may outlive their time to live")
+	for step, c := range []struct {
+		options      []streams.StoreOption
+		wantWarnings int32
+	}{
+		{options: []streams.StoreOption{streams.TimeToLive(time.Hour)}},
+		{options: []streams.StoreOption{streams.TimeToLive(2 * time.Hour)}},
+		{},
+		{options: []streams.StoreOption{streams.TimeToLive(time.Hour)}, wantWarnings: 1},
+		{options: []streams.StoreOption{streams.TimeToLive(time.Hour)}},
+	} {
+		warnings.Store(0)
+		r.deploy(storeUser(nil /* seeds */, c.options...))
+		r.put("in", 0, minute(step), "put")
+		r.settle()
+		if got := warnings.Load(); got != c.wantWarnings {
+			t.Errorf("version %d has logged %d warnings, want %d", step, got, c.wantWarnings)
+		}
+	}
 }

@@ -127,8 +127,16 @@ func (s *Store) NeedsRefill() bool { return s.refill != nil }
 // intervals and at the end. commit must flush the producer, and commit its records with the task's
 // old offsets and checkpoint. The changelog thus counts as incomplete until the task commits a new
 // checkpoint.
-func (s *Store) Refill(commit func() error) error {
+//
+// streamTime is the task's committed stream time, or NoTimestamp. Rows without a timestamp get it,
+// because a time to live that is added later counts from there. The wall clock is the substitute,
+// and is also used for windows, whose changelog may be subject to retention.
+func (s *Store) Refill(streamTime moldau.Timestamp, commit func() error) error {
 	r := s.refill
+	defaultTime := streamTime
+	if streamTime == moldau.NoTimestamp || s.spec.TimeSuffixLen > 0 {
+		defaultTime = r.now
+	}
 	logger := s.manager.config.Logger.With("store", s.spec.Name, "changelog", s.Changelog())
 	// The group rejects this commit if the task has moved. Without transactions, nothing else keeps
 	// a former owner from writing old rows.
@@ -159,7 +167,7 @@ func (s *Store) Refill(commit func() error) error {
 	}
 	err := s.Each(nil /* low */, nil /* high */, func(key, value []byte, at moldau.Timestamp) (bool, error) {
 		if !s.spec.Timestamped {
-			at = r.now
+			at = defaultTime
 		}
 		rows++
 		row := record.Record{Key: notNull(key), Value: notNull(value), Timestamp: at, Headers: s.spec.Headers}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/state"
 	"github.com/moldau/moldau/streams/state/disk"
@@ -52,7 +53,7 @@ func (f *fixture) refill(engine state.Engine) {
 		f.t.Fatalf("Restore returned %v, and no refill is due", err)
 	}
 	p, pending := f.open(s)
-	f.check(s.Refill(func() error {
+	f.check(s.Refill(moldau.NoTimestamp, func() error {
 		rejected, err := p.Flush()
 		if len(rejected) > 0 {
 			return errors.New("a record was rejected")

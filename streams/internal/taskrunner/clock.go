@@ -68,6 +68,18 @@ func (t *Task) Clock(node, name string, lag moldau.Timestamp) *Clock {
 	return c
 }
 
+// DropUnusedClock stops committing a clock that only an earlier version of the topology had.
+func (t *Task) DropUnusedClock(name string) {
+	if _, isUsed := t.sub.Clocks[name]; isUsed {
+		return
+	}
+	delete(t.metadata, name)
+	delete(t.metadata, hashedEntry(highEntryPrefix, name))
+}
+
+// IsNew reports whether the offsets that the task started from lacked the clock.
+func (c *Clock) IsNew() bool { return c.isNew }
+
 // EntryTime returns the event time of a store's entry. at is its timestamp if the store is timestamped.
 type EntryTime func(key, value []byte, at moldau.Timestamp) moldau.Timestamp
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/store"
 )
@@ -30,12 +31,21 @@ func (t *Task) refillChangelogs() error {
 		if !s.NeedsRefill() {
 			continue
 		}
-		if err := s.Refill(commit); err != nil {
+		if err := s.Refill(t.committedStreamTime(), commit); err != nil {
 			return fmt.Errorf("refill changelog %v: %w", s.Changelog(), err)
 		}
 		t.commitNeeded = true
 	}
 	return nil
+}
+
+// committedStreamTime returns the highest partition time in the offsets that the task started from.
+func (t *Task) committedStreamTime() moldau.Timestamp {
+	streamTime := moldau.NoTimestamp
+	for _, o := range decodeOffsets(t.committed) {
+		streamTime = max(streamTime, o.time)
+	}
+	return streamTime
 }
 
 // isCommitted reports whether the local rows of s belong to the committed offsets of its task.
