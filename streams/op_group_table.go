@@ -23,13 +23,16 @@ type GroupedTable[K, V any] struct {
 	// result. Build sets it likewise. A lookup in an aggregation needs both flags, and one in a
 	// TopN only this one.
 	isLookedUp *bool
+	// sampled is set by an aggregation, for the check of what is subtracted from it.
+	sampled *sampledAggregate[K, V]
 }
 
 // GroupTable groups the rows of t. f returns a row's group key and the value to aggregate.
 //
 // The value to subtract is computed again from a row's previous value. Reset the application if you
 // change f, what add and subtract do with a value, or a function that computes t and whose result is
-// not Materialized. Otherwise an aggregate subtracts values that it has not added.
+// not Materialized. Otherwise an aggregate subtracts values that it has not added. Tasks check a
+// sample of the rows for another group or value, and log a warning if they find one.
 func GroupTable[K, V any, L comparable, W any](t Table[K, V], f func(K, V) (L, W), opts ...Option) GroupedTable[L, W] {
 	f = isolatePair(f)       // f receives and returns copies
 	requireExactOldValues(t) // the value that is subtracted must be the one that was added
@@ -41,6 +44,7 @@ func GroupTable[K, V any, L comparable, W any](t Table[K, V], f func(K, V) (L, W
 		ttl:          t.store.timeToLive,
 		sendsRowKeys: new(bool),
 		isLookedUp:   new(bool),
+		sampled:      new(sampledAggregate[L, W]),
 	}
 	t.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
 		next, out := g.changes.open(task), new(Record[L, Change[W]])
@@ -48,6 +52,7 @@ func GroupTable[K, V any, L comparable, W any](t Table[K, V], f func(K, V) (L, W
 			*out = Record[L, Change[W]]{Key: key, Value: change, Timestamp: r.Timestamp, Headers: r.Headers}
 			next(out)
 		}
+		check := openSubtractionCheck(task, t.keys, *g.sampled)
 		regroup := func(r *Record[K, Change[V]]) {
 			var oldKey, newKey L
 			var change Change[W]
@@ -58,6 +63,9 @@ func GroupTable[K, V any, L comparable, W any](t Table[K, V], f func(K, V) (L, W
 			if updated := r.Value.New; updated.ok {
 				key, value := f(r.Key, updated.value)
 				newKey, change.New = key, Some(value)
+			}
+			if check != nil {
+				check.observe(r.Key, oldKey, newKey, change)
 			}
 			if change.Old.ok && change.New.ok && oldKey == newKey {
 				emit(r, newKey, change)
@@ -127,7 +135,8 @@ func (g GroupedTable[K, V]) Count(opts ...TableAggregateOption) Table[K, int64] 
 // Reduce combines the values of each group. The first value becomes the aggregate; add is called
 // for each value that joins the group and subtract for each value that leaves it.
 func (g GroupedTable[K, V]) Reduce(add, subtract func(sum, v V) V, opts ...TableAggregateOption) Table[K, V] {
-	return aggregateTable(g, "KTABLE-REDUCE-", g.values, reducer[K](add), reducer[K](subtract), opts)
+	return aggregateTable(g, "KTABLE-REDUCE-", g.values, reducer[K](add), reducer[K](subtract),
+		false /* deletesGroups */, opts)
 }
 
 // AggregateTable folds the rows of each group into an aggregate that starts as initializer(). add
@@ -139,7 +148,7 @@ func AggregateTable[K, V, A any](
 	opts ...TableAggregateOption,
 ) Table[K, A] {
 	return aggregateTable(g, "KTABLE-AGGREGATE-", nil /* values */, aggregator(initializer, add),
-		aggregator(initializer, subtract), opts)
+		aggregator(initializer, subtract), false /* deletesGroups */, opts)
 }
 
 // AggregateTableOpt is like AggregateTable, but add and subtract may return None to delete the
@@ -152,7 +161,7 @@ func AggregateTableOpt[K, V, A any](
 	opts ...TableAggregateOption,
 ) Table[K, A] {
 	return aggregateTable(g, "KTABLE-AGGREGATE-", nil /* values */, optAggregator(initializer, add),
-		optAggregator(initializer, subtract), opts)
+		optAggregator(initializer, subtract), true /* deletesGroups */, opts)
 }
 
 func aggregateTable[K, V, A any](
@@ -160,6 +169,7 @@ func aggregateTable[K, V, A any](
 	prefix string,
 	values serde.Serde[A],
 	add, subtract func(K, V, Opt[A]) Opt[A],
+	deletesGroups bool,
 	opts []TableAggregateOption,
 ) Table[K, A] {
 	b := g.b
@@ -171,6 +181,7 @@ func aggregateTable[K, V, A any](
 		name = b.generateName("KTABLE-AGGREGATE-STATE-STORE-")
 	}
 	repartitioned, keys := g.repartition(name)
+	*g.sampled = sampledAggregate[K, V]{name: name, groups: keys, values: serdeOrDefault(b, g.values)}
 	t := newTable(b, b.addNode(processorNode, prefix, o), keys, values, &storeSpec{
 		name:        name,
 		changelog:   !o.loggingDisabled,
@@ -198,6 +209,9 @@ func aggregateTable[K, V, A any](
 			ts := r.Timestamp
 			if agg.ok {
 				ts = max(ts, row.time)
+			}
+			if r.Value.Old.ok && !agg.ok && !deletesGroups {
+				warnOfMissingGroup(writer.cache.store)
 			}
 			if old := r.Value.Old; old.ok && agg.ok {
 				agg = subtract(r.Key, old.value, agg)

@@ -55,3 +55,49 @@ func TestChangedFunctionBeforeTopNIsReported(t *testing.T) {
 		})
 	}
 }
+
+func TestChangedFunctionBeforeAggregateIsReported(t *testing.T) {
+	t.Parallel()
+	type version struct {
+		factor int64  // of a MapTable
+		group  string // of all rows
+	}
+	first := version{factor: 1, group: "a"}
+	const ofValue, ofGroup = "subtracts another value", "subtracts from a group"
+	for name, c := range map[string]struct {
+		later     version
+		store     streams.DerivedTableOption
+		warning   string
+		isWarning bool
+	}{
+		"unchanged":    {later: first, warning: "subtracts"},
+		"value":        {later: version{factor: 2, group: "a"}, warning: ofValue, isWarning: true},
+		"group":        {later: version{factor: 1, group: "b"}, warning: ofValue, isWarning: true},
+		"empty group":  {later: version{factor: 1, group: "b"}, warning: ofGroup, isWarning: true},
+		"materialized": {later: version{factor: 2, group: "a"}, store: streams.Materialized("m"), warning: "subtracts"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			sumOf := func(in loopInput, v version) *generatedStream {
+				mapped := streams.MapTable(in.table(0).Table, func(n int64) int64 { return n * v.factor }, c.store)
+				regroup := func(_ string, n int64) (string, int64) { return v.group, n }
+				grouped := streams.GroupTable(mapped.WithValueSerde(serde.Int64), regroup)
+				return &generatedStream{Stream: grouped.Reduce(plusValue, minusValue).ToStream()}
+			}
+			in := newLoopInput(1, 0)
+			r, _ := in.start(t, sumOf(in, first))
+			r.sendAt("in0", "a", 1000, 1001)
+			r.settle()
+
+			warnings := r.countWarnings(c.warning)
+			later := newLoopInput(1, 0)
+			sumOf(later, c.later).To("out")
+			r.deploy(later.b)
+			r.sendAt("in0", "a", 1010, 1011)
+			r.settle()
+			if got := warnings.Load(); (got > 0) != c.isWarning {
+				t.Errorf("the instances have logged %d warnings, want any: %t", got, c.isWarning)
+			}
+		})
+	}
+}
