@@ -12,6 +12,7 @@ type options struct {
 	useLatest       bool
 	normalize       bool
 	framedStoreKeys bool
+	mapEntries      MapEntries
 }
 
 // SubjectStrategy returns the subject for a schema. record is the full name of the Avro record or
@@ -69,3 +70,30 @@ func Normalize() Option { return func(o *options) { o.normalize = true } }
 // FramedStoreKeys puts the schema ID before the keys of state stores, as Kafka Streams does. Use it to
 // take over the changelogs of a Java application.
 func FramedStoreKeys() Option { return func(o *options) { o.framedStoreKeys = true } }
+
+// MapEntries says whether the message indexes of Protobuf data count the entry types that are
+// generated for map fields. The zero value means that this is unknown.
+type MapEntries int
+
+const (
+	// MapEntriesSkipped is how Confluent's Java client numbers the messages of a schema with map fields.
+	MapEntriesSkipped MapEntries = iota + 1
+	// MapEntriesCounted is how clients that number the messages by their generated code do it, such as
+	// Confluent's Python client.
+	MapEntriesCounted
+)
+
+// MessageIndexes says how the producers of an external topic number nested Protobuf messages, and
+// makes the serde write them in the same way. It matters only if a schema declares a map field before
+// several nested messages. Without it, data that could be either of two messages is an
+// [AmbiguousTypeError], and the serde writes as with [MapEntriesSkipped].
+func MessageIndexes(e MapEntries) Option { return func(o *options) { o.mapEntries = e } }
+
+// MapEntriesOf returns the argument of [MessageIndexes] in opts. Applications do not need it.
+func MapEntriesOf(opts []Option) MapEntries {
+	var o options
+	for _, opt := range opts {
+		opt(&o)
+	}
+	return o.mapEntries
+}

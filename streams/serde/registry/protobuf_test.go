@@ -179,3 +179,64 @@ func FuzzDecode(f *testing.F) {
 		_, _ = serde.Bind(s, serde.Context{Topic: "lines", Headers: &headers}).Decode(value) // must not panic
 	})
 }
+
+// The indexes [0, 1] stand for Refund if the writer does not count the entry type of the map, and
+// otherwise for Line.
+func TestProtobufMessagesAfterAMap(t *testing.T) {
+	t.Parallel()
+	fake, client := start(t)
+	const schema = `syntax = "proto3"; package acme;
+		message Order { map<string, string> labels = 1; message Line {} message Refund {} }
+		message Other {}`
+	fake.SeedSchema("users-value", 1, 1, sr.Schema{Schema: schema, Type: sr.TypeProtobuf})
+	compiler := protocompile.Compiler{Resolver: &protocompile.SourceResolver{
+		Accessor: protocompile.SourceAccessorFromMap(map[string]string{"order.proto": schema}),
+	}}
+	file := must(compiler.Compile(t.Context(), "order.proto"))[0]
+	message := func(name protoreflect.FullName) protoreflect.MessageDescriptor {
+		return file.FindDescriptorByName(name).(protoreflect.MessageDescriptor)
+	}
+	const data = "\x00\x00\x00\x00\x01\x04\x00\x02"
+	outcome := func(err error) string {
+		switch {
+		case err == nil:
+			return "read"
+		case errors.Is(err, registry.ErrUnknownType):
+			return "unknown"
+		}
+		return "error"
+	}
+	for _, c := range []struct {
+		reader  protoreflect.FullName
+		entries registry.MapEntries
+		usage   serde.Usage
+		want    string
+	}{
+		{reader: "acme.Order.Line", want: "error"},
+		{reader: "acme.Order.Refund", want: "error"},
+		{reader: "acme.Other", want: "unknown"},
+		{reader: "acme.Order.Refund", usage: serde.Store, want: "read"},
+		{reader: "acme.Order.Line", entries: registry.MapEntriesCounted, want: "read"},
+		{reader: "acme.Order.Refund", entries: registry.MapEntriesCounted, want: "unknown"},
+		{reader: "acme.Order.Refund", entries: registry.MapEntriesCounted, usage: serde.Store, want: "read"},
+		{reader: "acme.Order.Line", entries: registry.MapEntriesSkipped, want: "unknown"},
+		{reader: "acme.Order.Refund", entries: registry.MapEntriesSkipped, want: "read"},
+	} {
+		options := []registry.Option{registry.UseLatest(), registry.MessageIndexes(c.entries)}
+		alone := must(protobuf.Dynamic(client, message(c.reader), options...))
+		union := must(registry.Union[proto.Message](alone))
+		topic := serde.Context{Topic: "users", Usage: c.usage}
+		_, errAlone := serde.Bind(alone, topic).Decode([]byte(data))
+		_, errOfUnion := serde.Bind(union, topic).Decode([]byte(data))
+		if outcome(errAlone) != c.want || outcome(errOfUnion) != c.want {
+			t.Errorf("%+v: the errors are %v, and in a union %v", c, errAlone, errOfUnion)
+		}
+		if c.want != "read" || c.usage != serde.External {
+			continue
+		}
+		written := must(serde.Bind(alone, topic).Append(nil, dynamicpb.NewMessage(message(c.reader))))
+		if string(written) != data {
+			t.Errorf("%+v: wrote %q, want %q", c, written, data)
+		}
+	}
+}

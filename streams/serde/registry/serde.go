@@ -40,7 +40,8 @@ type RecordType interface {
 	// Aliases returns the other full names under which data of that type may have been written.
 	Aliases() []string
 	// Namer returns a function that returns the full name of the type of a payload in schema s.
-	Namer(s Schema) (func(payload []byte) (string, error), error)
+	// external says that another application may have written it.
+	Namer(s Schema, external bool) (func(payload []byte) (string, error), error)
 }
 
 // NewSerde returns a serde that writes values with schema s. newFormat receives s with the

@@ -16,6 +16,17 @@ import (
 // ErrUnknownType is wrapped by the error for data of a record type that the serde does not read.
 var ErrUnknownType = errors.New("unknown record type")
 
+// AmbiguousTypeError reports Protobuf data that is one of two messages; see [MessageIndexes]. It does
+// not wrap [ErrUnknownType], so that the record is not skipped.
+type AmbiguousTypeError struct {
+	IfSkipped, IfCounted string // the full names of the messages
+}
+
+func (e *AmbiguousTypeError) Error() string {
+	return fmt.Sprintf("the data is %s or %s, depending on whether its writer counts maps as nested messages; "+
+		"say which with the option registry.MessageIndexes", e.IfSkipped, e.IfCounted)
+}
+
 // Union returns a serde for a topic with several record types. Each member is a serde from a
 // subpackage for one of the types, and T is an interface that their Go types implement:
 //
@@ -93,7 +104,7 @@ func (u *unboundSerde[T]) bindAsMember(c serde.Context) (_ serde.Serde[any], bar
 // union implements Union.
 type union[T any] struct {
 	members   []member
-	selectors cache[schemaID, selector]
+	selectors cache[readerKey, selector]
 }
 
 // selector returns the index of the member that reads a payload.
@@ -117,6 +128,8 @@ func (u *union[T]) checkMember(m member) error {
 			return errors.New("has a different Client than the others")
 		case other.settings().framedStoreKeys != m.settings().framedStoreKeys:
 			return errors.New("differs from the others in the option FramedStoreKeys")
+		case other.settings().kind == m.settings().kind && other.settings().mapEntries != m.settings().mapEntries:
+			return errors.New("differs from the others in the option MessageIndexes")
 		}
 	}
 	return nil
@@ -162,19 +175,22 @@ func (u *union[T]) checkSubjects(c serde.Context) error {
 }
 
 // newSelector returns the selector for the payloads of a schema.
-func (u *union[T]) newSelector(id schemaID) (*selector, error) {
+func (u *union[T]) newSelector(key readerKey) (*selector, error) {
+	id := key.id
 	ctx := context.Background() // the client has a timeout
 	found, err := u.members[0].settings().client.schemaByID(ctx, id)
 	if err != nil {
 		return nil, err
 	}
-	nameOf, err := u.newNamer(found)
+	nameOf, err := u.newNamer(found, key.external)
 	if err != nil { // the outcome is cached, because the schema never changes
 		nameOf = func([]byte) (string, error) { return "", err }
 	}
 	s := selector(func(payload []byte) (int, error) {
 		name, err := nameOf(payload)
-		if err != nil {
+		if either, ok := errors.AsType[*AmbiguousTypeError](err); ok && u.readsNeither(either) {
+			name = either.IfSkipped
+		} else if err != nil {
 			return 0, fmt.Errorf("read data of schema %v: %w", id, err)
 		}
 		if at := u.findReader(found.kind, name); at >= 0 {
@@ -186,10 +202,10 @@ func (u *union[T]) newSelector(id schemaID) (*selector, error) {
 	return &s, nil
 }
 
-func (u *union[T]) newNamer(v *version) (func(payload []byte) (string, error), error) {
+func (u *union[T]) newNamer(v *version, external bool) (func(payload []byte) (string, error), error) {
 	for _, m := range u.members {
 		if m.settings().kind == v.kind {
-			return m.Namer(v.schema)
+			return m.Namer(v.schema, external)
 		}
 	}
 	return nil, fmt.Errorf("%w: the union has no %v member", ErrUnknownType, v.kind)
@@ -209,6 +225,10 @@ func (u *union[T]) findReader(kind sr.SchemaType, name string) int {
 		}
 	}
 	return found
+}
+
+func (u *union[T]) readsNeither(e *AmbiguousTypeError) bool {
+	return u.findReader(sr.TypeProtobuf, e.IfSkipped) < 0 && u.findReader(sr.TypeProtobuf, e.IfCounted) < 0
 }
 
 func (u *union[T]) recordNames() (names []string) {
@@ -272,7 +292,8 @@ func (b *boundUnion[T]) selectMember(data []byte) (at int, rest []byte, err erro
 	if err != nil {
 		return 0, nil, err
 	}
-	choose, err := b.shared.selectors.get(id, func() (*selector, error) { return b.shared.newSelector(id) })
+	key := readerKey{id: id, external: b.context.Usage == serde.External}
+	choose, err := b.shared.selectors.get(key, func() (*selector, error) { return b.shared.newSelector(key) })
 	if err != nil {
 		return 0, nil, err
 	}

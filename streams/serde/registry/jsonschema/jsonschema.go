@@ -60,7 +60,7 @@ func (format[T]) CanWrite(registry.Schema) bool { return true }
 func (format[T]) Aliases() []string { return nil }
 
 // Namer tells a registry.Union the record type of a document, which is the title of its schema.
-func (format[T]) Namer(s registry.Schema) (func([]byte) (string, error), error) {
+func (format[T]) Namer(s registry.Schema, _ /* external */ bool) (func([]byte) (string, error), error) {
 	var root struct {
 		Title        string
 		OneOf, AnyOf []json.RawMessage

@@ -49,7 +49,7 @@ func newSerde[T proto.Message](
 		return nil, err
 	}
 	return registry.NewSerde(c, schema, func(registry.Schema) (registry.Format[T], error) {
-		return format[T]{message, message.Descriptor()}, nil
+		return format[T]{message, message.Descriptor(), registry.MapEntriesOf(opts)}, nil
 	}, opts...)
 }
 
@@ -57,6 +57,16 @@ func newSerde[T proto.Message](
 type format[T proto.Message] struct {
 	message    protoreflect.MessageType
 	descriptor protoreflect.MessageDescriptor
+	entries    registry.MapEntries // of external topics
+}
+
+// entriesOf returns how the messages in a topic are numbered. The option does not apply to internal
+// topics, so that adding it does not change the meaning of the state.
+func (f format[T]) entriesOf(external bool) registry.MapEntries {
+	if external {
+		return f.entries
+	}
+	return registry.MapEntriesSkipped
 }
 
 func (format[T]) Type() string         { return "PROTOBUF" }
@@ -66,7 +76,7 @@ func (format[T]) CheckKey() error      { return nil } // the encoding is determi
 func (format[T]) Aliases() []string { return nil }
 
 // Namer tells a registry.Union the full name of the message in a payload.
-func (format[T]) Namer(s registry.Schema) (func([]byte) (string, error), error) {
+func (f format[T]) Namer(s registry.Schema, external bool) (func([]byte) (string, error), error) {
 	file, err := parse(s.Text)
 	if err != nil {
 		return nil, fmt.Errorf("invalid Protobuf schema: %w", err)
@@ -76,15 +86,7 @@ func (format[T]) Namer(s registry.Schema) (func([]byte) (string, error), error) 
 		if err != nil {
 			return "", err
 		}
-		// Clients disagree on whether the indexes count the generated entry types of map fields.
-		name := nameAt(file, path, false /* countEntries */)
-		if name == "" {
-			name = nameAt(file, path, true /* countEntries */)
-		}
-		if name == "" {
-			return "", fmt.Errorf("the schema has no message %v", path)
-		}
-		return name, nil
+		return resolveName(file, path, f.entriesOf(external))
 	}, nil
 }
 
@@ -107,7 +109,7 @@ func (f format[T]) CanWrite(s registry.Schema) bool {
 // locate finds the message in schema s. An internal topic has only one type, so the application can
 // read its state after it has renamed the package.
 func (f format[T]) locate(s registry.Schema, external bool) (location, error) {
-	found, err := findMessage(s, f.descriptor)
+	found, err := findMessage(s, f.descriptor, f.entriesOf(external))
 	if err != nil || !external {
 		return found, err
 	}
@@ -119,7 +121,11 @@ func (f format[T]) Encoder(s registry.Schema, external bool) (func([]byte, T) ([
 	if err != nil {
 		return nil, err
 	}
-	indexes := appendIndexes(nil, found.path)
+	path := found.skipped.path
+	if f.entriesOf(external) == registry.MapEntriesCounted {
+		path = found.counted.path
+	}
+	indexes := appendIndexes(nil, path)
 	return func(dst []byte, v T) ([]byte, error) { return f.Append(append(dst, indexes...), v) }, nil
 }
 

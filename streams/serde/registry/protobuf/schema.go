@@ -1,6 +1,7 @@
 package protobuf
 
 import (
+	"cmp"
 	"encoding/base64"
 	"fmt"
 	"slices"
@@ -87,14 +88,20 @@ func withoutMapEntries(messages []*descriptorpb.DescriptorProto) []*descriptorpb
 // location says where a schema declares a message.
 type location struct {
 	packageName string
-	path        []int // counted without the entry types of maps, as Confluent's Java client does
-	otherPath   []int // counted with the entry types, as other clients do
-	// rival names the message that otherPath stands for if the entry types are not counted, or is "".
-	rival string
+	skipped     candidate // counted without the entry types of maps
+	counted     candidate // counted with them
+}
+
+// candidate is a path with which a writer may mean a message.
+type candidate struct {
+	path []int
+	err  error // set if the path stands for another message, or may do so
 }
 
 // findMessage locates a message in schema s, whatever the schema's package is.
-func findMessage(s registry.Schema, message protoreflect.MessageDescriptor) (location, error) {
+func findMessage(
+	s registry.Schema, message protoreflect.MessageDescriptor, entries registry.MapEntries,
+) (location, error) {
 	file, err := parse(s.Text)
 	if err != nil {
 		return location{}, fmt.Errorf("invalid Protobuf schema: %w", err)
@@ -108,30 +115,49 @@ func findMessage(s registry.Schema, message protoreflect.MessageDescriptor) (loc
 		if index < 0 {
 			return location{}, fmt.Errorf("%w: the schema has no message %s", registry.ErrUnknownType, name)
 		}
-		found.path = append(found.path, slices.IndexFunc(withoutMapEntries(messages), matches))
-		found.otherPath = append(found.otherPath, index)
+		found.skipped.path = append(found.skipped.path, slices.IndexFunc(withoutMapEntries(messages), matches))
+		found.counted.path = append(found.counted.path, index)
 		messages = messages[index].GetNestedType()
 	}
-	if !slices.Equal(found.path, found.otherPath) {
-		found.rival = nameAt(file, found.otherPath, false /* countEntries */)
+	declaredName := nameAt(file, found.skipped.path, false /* countEntries */)
+	for _, c := range []*candidate{&found.skipped, &found.counted} {
+		var meant string
+		meant, c.err = resolveName(file, c.path, entries)
+		if c.err == nil && meant != declaredName {
+			c.err = fmt.Errorf("%w: the data is %s, and not %s", registry.ErrUnknownType, meant, declaredName)
+		}
 	}
 	return found, nil
 }
 
-// checkPath returns an error unless path certainly stands for message. If it may, the error is not
-// ErrUnknownType, so that the record is not skipped.
+// checkPath returns an error unless path certainly stands for message.
 func (l location) checkPath(path []int, message protoreflect.MessageDescriptor) error {
 	switch {
-	case slices.Equal(path, l.path):
-		return nil
-	case !slices.Equal(path, l.otherPath):
-		return fmt.Errorf("%w: the data is message %v of its schema, but %s is message %v",
-			registry.ErrUnknownType, slices.Clone(path), message.FullName(), l.path)
-	case l.rival != "":
-		return fmt.Errorf("the data is %s or %s, depending on whether its writer counts maps as nested messages; "+
-			"declare the messages before the maps", l.rival, message.FullName())
+	case slices.Equal(path, l.skipped.path):
+		return l.skipped.err
+	case slices.Equal(path, l.counted.path):
+		return l.counted.err
 	}
-	return nil
+	return fmt.Errorf("%w: the data is message %v of its schema, but %s is message %v",
+		registry.ErrUnknownType, slices.Clone(path), message.FullName(), l.skipped.path)
+}
+
+// resolveName returns the full name of the message at path in file. Clients disagree on whether the
+// indexes count the entry types of maps. entries decides if each way leads to another message.
+func resolveName(file *descriptorpb.FileDescriptorProto, path []int, entries registry.MapEntries) (string, error) {
+	ifSkipped := nameAt(file, path, false /* countEntries */)
+	ifCounted := nameAt(file, path, true /* countEntries */)
+	switch {
+	case ifSkipped == "" && ifCounted == "":
+		return "", fmt.Errorf("the schema has no message %v", path)
+	case ifSkipped == "" || ifCounted == "" || ifSkipped == ifCounted:
+		return cmp.Or(ifSkipped, ifCounted), nil
+	case entries == registry.MapEntriesSkipped:
+		return ifSkipped, nil
+	case entries == registry.MapEntriesCounted:
+		return ifCounted, nil
+	}
+	return "", &registry.AmbiguousTypeError{IfSkipped: ifSkipped, IfCounted: ifCounted}
 }
 
 // checkPackage returns an error if the schema and the message both have a package, and those differ.
@@ -148,7 +174,7 @@ func (l location) checkPackage(message protoreflect.MessageDescriptor) error {
 
 // nameAt returns the full name of the message at path in file, or "". A path has the index of a
 // top-level message, and then of each nested one. None may be negative, which cutIndexes ensures.
-// With countEntries, those indexes count the entry types of maps.
+// With countEntries, those indexes count the entry types of maps, which have no name here.
 func nameAt(file *descriptorpb.FileDescriptorProto, path []int, countEntries bool) string {
 	name := file.GetPackage()
 	messages := file.GetMessageType()
@@ -156,7 +182,7 @@ func nameAt(file *descriptorpb.FileDescriptorProto, path []int, countEntries boo
 		if !countEntries && slices.ContainsFunc(messages, isMapEntry) {
 			messages = withoutMapEntries(messages)
 		}
-		if index >= len(messages) {
+		if index >= len(messages) || isMapEntry(messages[index]) {
 			return ""
 		}
 		name += "." + messages[index].GetName()
