@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/offsetmeta"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/testkit/poll"
 	"github.com/moldau/moldau/moldautest"
@@ -114,17 +115,66 @@ func TestAllOffsetsAreRestoredWhileReadersAreStuck(t *testing.T) {
 	})
 }
 
+// The writers must not send their records again before the readers notice.
+func TestAllOffsetsAreRestoredAfterAPurge(t *testing.T) {
+	forEachRepartitionedCount(t, func(t *testing.T, r textRun) {
+		restore := r.saveOffsets()
+		r.putInEachPartition()
+		r.advance(time.Minute)
+		restore(func(moldau.TopicPartition) bool { return true })
+		i := r.instances[0]
+		err := taskrunner.New(i, i.plan, i.config).StartManual(t.Context())
+		if !strings.Contains(fmt.Sprint(err), "older offsets were restored") {
+			t.Errorf("the error at the start is %v", err)
+		}
+	})
+}
+
+// The offset of an input that was removed from the topology keeps its sums.
+func TestSumsOfARemovedInputAreIgnored(t *testing.T) {
+	t.Parallel()
+	count := func(readsOther bool) *streams.Builder {
+		b := streams.NewBuilder()
+		words := textSource(b, "in").Repartition(streams.Named("last"))
+		if readsOther {
+			words = words.Merge(textSource(b, "other"))
+		}
+		words.GroupByKey().Count(streams.Materialized(fmt.Sprint("counts-", readsOther)))
+		return b
+	}
+	r := newTextRun(t, 2)
+	r.start(1, build(t, count(true)).Plan(), textConfig())
+	r.putInEachPartition()
+	r.advance(time.Minute)
+	r.deploy(count(false))
+	r.settle()
+	r.cluster.EditOffsets(application, func(o *cluster.Offset) {
+		if o.Topic == "in" {
+			o.Offset = 0
+		}
+		if o.Topic != "other" {
+			o.Metadata = offsetmeta.Accept(o.Metadata)
+		}
+	})
+	r.restartTwiceWithoutProcessing()
+}
+
+// restartTwiceWithoutProcessing checks the first checkpoints after a change of the offsets.
+func (r textRun) restartTwiceWithoutProcessing() {
+	paused := new(atomic.Bool)
+	paused.Store(true)
+	r.instances[0].config.Paused = paused
+	r.expectRestart()
+	r.expectRestart()
+}
+
 // The unread records in the repartition topic name offsets that are higher than the accepted ones.
 func TestAcceptedSeekIsNoRestore(t *testing.T) {
 	forEachRepartitionedCount(t, func(t *testing.T, r textRun) {
 		r.putWhileReadersAreStuck()
 		r.seek("in", -1)
 		r.accept()
-		paused := new(atomic.Bool)
-		paused.Store(true)
-		r.instances[0].config.Paused = paused
-		r.expectRestart() // commits new checkpoints
-		r.expectRestart()
+		r.restartTwiceWithoutProcessing()
 	})
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"hash/crc32"
-	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -64,11 +63,12 @@ func hashTopicID(id ident.TopicID) moldau.Timestamp {
 
 // taskCheckpoint is what a running task needs to write its checkpoint.
 type taskCheckpoint struct {
-	feedsState     bool           // the task's input can reach a changelog
-	isFirst        bool           // an input was opened without a checkpoint
-	fitting        map[*Store]int // how many of each store's entries fit into the metadata
-	names          []string       // of those entries in Task.metadata
-	hasCommitEntry bool
+	feedsState       bool           // the task's input can reach a changelog
+	isFirst          bool           // an input was opened without a checkpoint
+	fitting          map[*Store]int // how many of each store's entries fit into the metadata
+	names            []string       // of those entries in Task.metadata
+	hasCommitEntry   bool
+	loggedOmittedSum bool // see reservePositionSum
 	// partitionCounts has the value of partitionCountEntry for each input topic that gets one.
 	partitionCounts map[string]int32
 	// uncommitted has the partition counts of the topics that have no current topic entry yet.
@@ -203,8 +203,10 @@ func (t *Task) fitTopicEntries() {
 		return
 	}
 	counts := t.worker.instance.topicsFeedingState()
-	t.dropEntriesOfOtherTopics(topicEntryPrefix, topicEntry, maps.Keys(counts))
-	for _, topic := range slices.Sorted(maps.Keys(counts)) {
+	topics := slices.Sorted(maps.Keys(counts))
+	t.dropEntriesOfOtherTopics(topicEntryPrefix, topicEntry, topics)
+	t.releasePositionSums()
+	for _, topic := range topics {
 		if !t.budget.reserveOptional(topicEntry(topic)) {
 			delete(counts, topic)
 		}
@@ -212,15 +214,19 @@ func (t *Task) fitTopicEntries() {
 	t.checkpoint.uncommitted = counts
 }
 
-// describesApplication reports whether the task's checkpoint also has entries about the inputs of
+// describesApplication reports whether a task's checkpoint also has entries about the inputs of
 // other tasks.
-func (t *Task) describesApplication() bool { return t.ID.Partition == 0 && t.sub.hasChangelog() }
+func (p *Plan) describesApplication(id TaskID) bool {
+	return id.Partition == 0 && p.Subs[id.Sub].hasChangelog()
+}
+
+func (t *Task) describesApplication() bool { return t.worker.instance.plan.describesApplication(t.ID) }
 
 // dropEntriesOfOtherTopics drops the entries with a prefix, except for those of the given topics. The
 // others are topics of a pattern that were deleted while the task was open.
-func (t *Task) dropEntriesOfOtherTopics(prefix string, entryOf func(topic string) string, topics iter.Seq[string]) {
+func (t *Task) dropEntriesOfOtherTopics(prefix string, entryOf func(topic string) string, topics []string) {
 	isCurrent := make(map[string]bool)
-	for topic := range topics {
+	for _, topic := range topics {
 		isCurrent[entryOf(topic)] = true
 	}
 	for name := range t.budget.hasRoom {

@@ -14,7 +14,7 @@ type inputPartition struct {
 	source            Source // source.Flow identifies it, and says how its records are ordered with others
 	initialPartitions int32  // of its topic; only if source.Latest is set
 	queue             *queue
-	topicID           moldau.Timestamp // from hashTopicID; only if the input feeds state, and so cannot be recreated
+	topicID           moldau.Timestamp // from hashTopicID when the task opened, and only if it feeds state
 	newHandler        func(topic string) SourceHandler
 	prefetch          func(keys [][]byte) error // loads the state of a batch's keys; may be nil
 	keys              [][]byte                  // scratch

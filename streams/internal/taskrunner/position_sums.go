@@ -2,6 +2,7 @@ package taskrunner
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -64,6 +65,11 @@ func (s positionSums) setback(topic string, earlier moldau.Timestamp) int64 {
 // The offsets must be from one response, so that none of them is older than a sum.
 func (i *Instance) checkPositionSums(offsets []committedOffset) error {
 	sums := sumPositions(offsets)
+	// An input that the topology no longer reads may have sums from before a reset.
+	lacksSums := func(id TaskID) bool { return !i.plan.describesApplication(id) }
+	inputs := i.inputs(slices.DeleteFunc(i.allTasks(), lacksSums))
+	isOtherInput := func(o committedOffset) bool { return !slices.Contains(inputs, o.TopicPartition) }
+	offsets = slices.DeleteFunc(slices.Clone(offsets), isOtherInput)
 	for _, topic := range i.repartitionedTopics() {
 		name := positionSumEntry(topic)
 		for _, o := range offsets {
@@ -82,12 +88,22 @@ func (i *Instance) restoredOffsetsError(topic, evidence string) error {
 		"topic %s were restored, so records would pass a repartition topic twice (%s)", topic, evidence)
 }
 
-// repartitionedTopics returns the sorted topics whose readers feed state and write a repartition topic.
+// sourcesFeedingState returns the sources whose records can reach a changelog.
+func (p *Plan) sourcesFeedingState() (sources []Source) {
+	for n, feedsState := range p.feedsState() {
+		if feedsState {
+			sources = append(sources, p.Subs[n].Sources...)
+		}
+	}
+	return sources
+}
+
+// repartitionedTopics returns the sorted topics whose readers write a repartition topic that feeds state.
 func (i *Instance) repartitionedTopics() []string {
+	feeding := i.plan.sourcesFeedingState()
 	topics := make(map[string]bool)
-	for n, feedsState := range i.plan.feedsState() {
-		sub := &i.plan.Subs[n]
-		if !feedsState || len(sub.RepartitionSinks) == 0 {
+	for _, sub := range i.plan.Subs {
+		if !slices.ContainsFunc(feeding, sub.WritesTo) {
 			continue
 		}
 		for _, source := range sub.Sources {
@@ -135,11 +151,11 @@ func (w *Worker) recordPositionSums(sums positionSums) {
 		if !t.describesApplication() {
 			continue
 		}
-		t.dropEntriesOfOtherTopics(positionSumEntryPrefix, positionSumEntry, slices.Values(topics))
+		t.dropEntriesOfOtherTopics(positionSumEntryPrefix, positionSumEntry, topics)
 		for _, topic := range topics {
 			name := positionSumEntry(topic)
 			sum, exists := sums[topic]
-			if !exists || !t.budget.reserveOptional(name) {
+			if !exists || !t.reservePositionSum(name) {
 				continue
 			}
 			entry := t.metadataEntry(name)
@@ -147,4 +163,21 @@ func (w *Worker) recordPositionSums(sums positionSums) {
 			*entry = sum
 		}
 	}
+}
+
+// reservePositionSum reports whether the offset metadata has room for an entry, and warns once if not.
+func (t *Task) reservePositionSum(name string) bool {
+	hasRoom := t.budget.reserveOptional(name)
+	if !hasRoom && !t.checkpoint.loggedOmittedSum {
+		t.checkpoint.loggedOmittedSum = true
+		t.worker.instance.log("offset metadata has no room for the positions of all input topics, so restored "+
+			"offsets may go unnoticed", errors.New("restore a group's offsets only as a whole"), "task", t.ID)
+	}
+	return hasRoom
+}
+
+// releasePositionSums makes room for more important entries. The next update adds the sums again.
+func (t *Task) releasePositionSums() {
+	t.dropEntriesOfOtherTopics(positionSumEntryPrefix, positionSumEntry, nil /* topics */)
+	t.worker.positionSumsAt = min(t.worker.positionSumsAt, t.worker.now)
 }

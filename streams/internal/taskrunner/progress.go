@@ -79,7 +79,6 @@ func newProgressSnapshot(now time.Time, sources []trackedSource, offsets []commi
 		sources:        sources,
 		partitions:     make(map[moldau.TopicPartition]partitionProgress, len(bounds)),
 		highestEntries: make(map[int]entries),
-		positionSums:   sumPositions(offsets),
 	}
 	for _, b := range bounds {
 		s.partitions[b.TopicPartition] = partitionProgress{
@@ -101,6 +100,9 @@ func newProgressSnapshot(now time.Time, sources []trackedSource, offsets []commi
 		p.predatesLanes = !o.hasProgress && o.time != moldau.NoTimestamp
 		s.partitions[o.TopicPartition] = p
 	}
+	// An accepted offset may be beyond the end of a truncated log, and is then about to be lowered.
+	isBeyondEnd := func(o committedOffset) bool { return o.Offset > s.partitions[o.TopicPartition].HighWatermark }
+	s.positionSums = sumPositions(slices.DeleteFunc(slices.Clone(offsets), isBeyondEnd))
 	for _, source := range sources {
 		if s.highestEntries[source.sub] == nil {
 			s.highestEntries[source.sub] = make(entries)

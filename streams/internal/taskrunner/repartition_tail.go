@@ -10,14 +10,14 @@ import (
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
+	"github.com/moldau/moldau/streams/internal/store"
 )
 
 // A task commits its records in a repartition topic together with its input offsets, and their writer
 // headers say how far it had read. If a committed record claims more than the group's offsets do, older
 // offsets were restored. After a restore of all offsets, that is true of the last committed record in
 // each partition that was written since, so only the end (the tail) of each partition is read. If those
-// records have been purged, the restored offset of their reader is below the start of the log, which
-// its positionGuard notices.
+// records have been purged, the restored offset of their reader is below the start of the log.
 
 // inputPosition says how far a task has read one of its inputs. The zero value is unknown.
 type inputPosition struct {
@@ -35,7 +35,7 @@ type writerInput struct {
 type readEnds map[writerInput]moldau.Offset
 
 // tailCheckTimeout limits how long brokers that do not respond can delay the start.
-const tailCheckTimeout = 5 * time.Second
+const tailCheckTimeout = 10 * time.Second
 
 // checkRepartitionTails returns an error if a repartition topic has results of input that the group's
 // offsets do not cover. Tools can set offsets only while no instance runs, so this is checked at the start.
@@ -43,62 +43,75 @@ func (i *Instance) checkRepartitionTails(ctx context.Context) error {
 	if !i.config.ExactlyOnce || len(i.repartitionedTopics()) == 0 {
 		return nil
 	}
-	all, err := i.fetchAllOffsets(ctx)
+	offsets, err := i.fetchAllOffsets(ctx)
 	if err != nil {
 		return err
 	}
-	offsets := decodeOffsets(all)
-	ends, err := i.readTails(ctx, i.tailStarts(offsets))
+	search := tailSearch{
+		instance:  i,
+		tails:     make(map[moldau.TopicPartition]*tail),
+		logStarts: make(map[moldau.TopicPartition]moldau.Offset),
+		ends:      make(readEnds),
+	}
+	err = search.run(ctx, i.tailStarts(decodeOffsets(offsets)))
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 	if err != nil {
 		i.log("cannot read the ends of all repartition topics, so restored offsets may go unnoticed", err)
 	}
-	var suspects []moldau.TopicPartition
-	for _, o := range offsets {
-		if ends.exceed(o) {
-			suspects = append(suspects, o.TopicPartition)
-		}
-	}
-	if len(suspects) == 0 {
-		return nil
-	}
-	// Other instances may have committed meanwhile. Stable offsets cover all records that were read.
-	err = i.retry(ctx, func() (err error) {
-		all, err = i.cluster.Offsets(ctx, i.config.Application, suspects)
-		return err
-	})
+	offsets, err = i.fetchAllOffsets(ctx) // other instances may have committed meanwhile
 	if err != nil {
 		return err
 	}
-	for _, o := range decodeOffsets(all) {
-		if ends.exceed(o) {
-			evidence := fmt.Sprintf("%v was processed up to offset %d, but its offset is %d",
-				o.TopicPartition, ends[o.writerInput()], o.Offset)
-			return i.restoredOffsetsError(o.Topic, evidence)
+	for _, o := range decodeOffsets(offsets) {
+		if search.check(o) == nil {
+			continue
+		}
+		// A transaction can complete in a repartition topic before it does in the group. Each offset
+		// gets its own request, because a busy group always has some offset that is not stable.
+		var stable []cluster.Offset
+		err := i.retry(ctx, func() (err error) {
+			stable, err = i.cluster.Offsets(ctx, i.config.Application, []moldau.TopicPartition{o.TopicPartition})
+			return err
+		})
+		for _, confirmed := range decodeOffsets(stable) {
+			err = cmp.Or(err, search.check(confirmed))
+		}
+		if err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-func (o committedOffset) writerInput() writerInput {
-	return writerInput{topicID: o.entries[topicIDEntry], partition: o.Partition}
+// check returns an error if the repartition topics contradict an offset that a task has committed.
+// checkOffsets handles the others.
+func (s *tailSearch) check(o committedOffset) error {
+	i := s.instance
+	if o.entries.get(offsetEntry) != moldau.Timestamp(o.Offset) {
+		return nil
+	}
+	if o.Offset < s.logStarts[o.TopicPartition] {
+		return store.Mismatch(i.config.Application, "the state does not match the input: %v cannot continue at "+
+			"offset %d, because its records were deleted or older offsets were restored", o.TopicPartition, o.Offset)
+	}
+	end := s.ends[writerInput{topicID: o.entries[topicIDEntry], partition: o.Partition}]
+	if end > o.highestPosition() {
+		evidence := fmt.Sprintf("%v was processed up to %d, but its offset is %d", o.TopicPartition, end, o.Offset)
+		return i.restoredOffsetsError(o.Topic, evidence)
+	}
+	return nil
 }
 
-// exceed reports whether records beyond o were processed. It is false if o has no checkpoint, or if
-// checkOffsets reports that a tool has moved it.
-func (ends readEnds) exceed(o committedOffset) bool {
-	if o.entries.get(offsetEntry) != moldau.Timestamp(o.Offset) {
-		return false
-	}
-	// The reader of a repartition topic has a position for each upstream task (a lane), and commits
-	// the lowest one as its offset.
+// highestPosition returns the offset after the last processed record. The reader of a repartition topic
+// has a position for each upstream task (a lane), and commits the lowest one as its offset.
+func (o committedOffset) highestPosition() moldau.Offset {
 	highest := max(o.Offset, moldau.Offset(o.entries[laneEndEntry]))
 	for _, distance := range o.progress.lanes {
 		highest = max(highest, o.Offset+distance)
 	}
-	return ends[o.writerInput()] > highest
+	return highest
 }
 
 // tailStarts returns, for each repartition partition that has a checkpoint, where it ended at the first
@@ -119,28 +132,6 @@ func (i *Instance) tailStarts(offsets []committedOffset) map[moldau.TopicPartiti
 		}
 	}
 	return starts
-}
-
-// readTails returns what the last committed records of partitions say about their input. It ignores
-// the records below starts. With an error, it returns what it has found so far.
-func (i *Instance) readTails(ctx context.Context, starts map[moldau.TopicPartition]moldau.Offset) (readEnds, error) {
-	ctx, cancel := context.WithTimeout(ctx, tailCheckTimeout)
-	defer cancel()
-	bounds, err := i.fetchBounds(ctx, sortedPartitions(starts))
-	if err != nil {
-		return nil, err
-	}
-	search := tailSearch{tails: make(map[moldau.TopicPartition]*tail), ends: make(readEnds)}
-	for p, b := range bounds {
-		t := &tail{start: max(starts[p], b.LogStart), from: b.LastStable}
-		if t.stepBack() {
-			search.tails[p] = t
-		}
-	}
-	for len(search.tails) > 0 && err == nil {
-		err = i.retry(ctx, func() error { return search.fetch(ctx, i.cluster) })
-	}
-	return search.ends, err
 }
 
 // tail is the search for the last committed records of one partition. It reads the range [from, end),
@@ -164,18 +155,58 @@ func (t *tail) stepBack() bool {
 
 // tailSearch reads the tails of several partitions with shared requests.
 type tailSearch struct {
-	tails  map[moldau.TopicPartition]*tail // those that are not finished
-	ends   readEnds
-	codecs record.Codecs
+	instance *Instance
+	tails    map[moldau.TopicPartition]*tail // those that are not finished
+	codecs   record.Codecs
+
+	// The results. They are valid, but incomplete, after an error.
+	logStarts map[moldau.TopicPartition]moldau.Offset
+	ends      readEnds
+}
+
+// run reads the last committed records of partitions, but none below starts.
+func (s *tailSearch) run(ctx context.Context, starts map[moldau.TopicPartition]moldau.Offset) error {
+	if len(starts) == 0 {
+		return nil
+	}
+	i := s.instance
+	ctx, cancel := context.WithTimeout(ctx, tailCheckTimeout)
+	defer cancel()
+	var bounds []cluster.Bounds
+	err := i.retry(ctx, func() (err error) {
+		bounds, err = i.poller.fetchBounds(ctx, sortedPartitions(starts), nil /* previous */)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	var unreachable error
+	for _, b := range bounds {
+		if b.LastStable == maxOffset {
+			unreachable = fmt.Errorf("the leader of %v does not respond", b.TopicPartition)
+			continue
+		}
+		s.logStarts[b.TopicPartition] = b.LogStart
+		t := &tail{start: max(starts[b.TopicPartition], b.LogStart), from: b.LastStable}
+		if t.stepBack() {
+			s.tails[b.TopicPartition] = t
+		}
+	}
+	for len(s.tails) > 0 {
+		if err := i.retry(ctx, func() error { return s.fetch(ctx) }); err != nil {
+			return err
+		}
+	}
+	return unreachable
 }
 
 // fetch sends one request for the unfinished tails.
-func (s *tailSearch) fetch(ctx context.Context, c cluster.Cluster) error {
+func (s *tailSearch) fetch(ctx context.Context) error {
 	var positions []cluster.Position
 	for _, p := range sortedPartitions(s.tails) {
 		positions = append(positions, cluster.At(p, s.tails[p].next))
 	}
-	fetched, err := c.Fetch(ctx, positions, fetchWait)
+	fetched, err := s.instance.cluster.Fetch(ctx, positions, fetchWait)
 	if err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package taskrunner
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/record"
@@ -42,7 +43,8 @@ type repartitionWriter struct {
 // records reach state, checkRepartitionTails must know how far that task had read.
 func (t *Task) newRepartitionWriter(reader *Flow) *repartitionWriter {
 	i := t.worker.instance
-	namesInput := i.config.ExactlyOnce && i.plan.feedsState()[t.ID.Sub]
+	isReader := func(s Source) bool { return s.Flow == reader }
+	namesInput := i.config.ExactlyOnce && slices.ContainsFunc(i.plan.sourcesFeedingState(), isReader)
 	if !reader.Ordered && !namesInput {
 		return nil
 	}
