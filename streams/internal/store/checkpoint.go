@@ -36,6 +36,9 @@ type CommittedEntry struct {
 	Value int64
 }
 
+// Committed returns the entries of each input of the task that has the store.
+type Committed func(id ID) [][]CommittedEntry
+
 // checkpoint is the content of a store's entries.
 type checkpoint struct {
 	last          anchor        // the offset and hash of the changelog's last record

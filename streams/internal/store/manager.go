@@ -49,10 +49,9 @@ type Config struct {
 	Clock    env.Clock
 	Logger   *slog.Logger
 
-	// IsCommitted reports whether the local rows of s are the state that belongs to the current
-	// offsets of its task. It fetches the committed offsets, whose metadata describes the state
-	// that was committed with them, and lets s.MatchesCheckpoint compare the rows with that.
-	IsCommitted func(ctx context.Context, s *Store) (bool, error)
+	// FetchCommitted fetches the application's committed offsets. Their metadata describes the state
+	// that was committed with them.
+	FetchCommitted func(ctx context.Context) (Committed, error)
 
 	Application    string // for the remedies in errors
 	ChangelogTopic func(store string) string

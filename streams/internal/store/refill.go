@@ -18,6 +18,9 @@ import (
 // hash of the last changelog record that they include. A task commits the same with its input
 // offsets, as a checkpoint. If the two agree, the rows are the state that belongs to those offsets,
 // whatever has happened to the changelog.
+//
+// That holds only if the rows have not missed earlier records. So neither a restore nor a standby
+// starts to read a changelog that lacks records which the checkpoint assumes.
 
 // refill is the work that Restore leaves for Refill.
 type refill struct {
@@ -36,12 +39,6 @@ const refillCommitBytes = 4 << 20
 
 // recordOverheadBytes estimates what a record takes in a batch besides its key and value.
 const recordOverheadBytes = 16
-
-// MatchesCheckpoint reports whether the local rows are the state that was committed with entries.
-// The store's position must be loaded, as it is when Config.IsCommitted is called.
-func (s *Store) MatchesCheckpoint(entries [][]CommittedEntry) bool {
-	return s.hasRowsOf(s.findCheckpoint(entries))
-}
 
 // hasRowsOf reports whether the local rows end with the last record of c, in the same topic.
 func (s *Store) hasRowsOf(c checkpoint) bool {
@@ -128,15 +125,9 @@ func (s *Store) NeedsRefill() bool { return s.refill != nil }
 // old offsets and checkpoint. The changelog thus counts as incomplete until the task commits a new
 // checkpoint.
 //
-// streamTime is the task's committed stream time, or NoTimestamp. Rows without a timestamp get it,
-// because a time to live that is added later counts from there. The wall clock is the substitute,
-// and is also used for windows, whose changelog may be subject to retention.
+// streamTime is the task's committed stream time, or NoTimestamp.
 func (s *Store) Refill(streamTime moldau.Timestamp, commit func() error) error {
 	r := s.refill
-	defaultTime := streamTime
-	if streamTime == moldau.NoTimestamp || s.spec.TimeSuffixLen > 0 {
-		defaultTime = r.now
-	}
 	logger := s.manager.config.Logger.With("store", s.spec.Name, "changelog", s.Changelog())
 	// The group rejects this commit if the task has moved. Without transactions, nothing else keeps
 	// a former owner from writing old rows.
@@ -151,9 +142,7 @@ func (s *Store) Refill(streamTime moldau.Timestamp, commit func() error) error {
 	rows := 0
 	uncommittedBytes := 0
 	write := func(out *record.Record) error {
-		s.changelog.Add(out)
-		s.recent.set(out.Key, out.Value)
-		uncommittedBytes += len(out.Key) + len(out.Value) + recordOverheadBytes
+		uncommittedBytes += s.addToChangelog(out)
 		if uncommittedBytes < refillCommitBytes {
 			return nil
 		}
@@ -166,11 +155,8 @@ func (s *Store) Refill(streamTime moldau.Timestamp, commit func() error) error {
 		}
 	}
 	err := s.Each(nil /* low */, nil /* high */, func(key, value []byte, at moldau.Timestamp) (bool, error) {
-		if !s.spec.Timestamped {
-			at = defaultTime
-		}
 		rows++
-		row := record.Record{Key: notNull(key), Value: notNull(value), Timestamp: at, Headers: s.spec.Headers}
+		row := s.rowRecord(key, value, at, s.defaultTime(streamTime, r.now))
 		return true, write(&row)
 	})
 	if err == nil {
@@ -188,36 +174,29 @@ func (s *Store) Refill(streamTime moldau.Timestamp, commit func() error) error {
 	return nil
 }
 
-// isLastCopy reports whether the store has committed rows that its changelog has lost. They must stay
-// until the task's owner has refilled the changelog, or has committed without them.
-func (s *Store) isLastCopy(ctx context.Context, bounds cluster.Bounds) (bool, error) {
-	if s.position == 0 {
-		return false, nil
+// defaultTime returns the timestamp with which a refill writes rows that have none. It is the stream
+// time, because a time to live that is added later counts from there. The wall clock is the
+// substitute, and is also used for windows, whose changelog may be subject to retention.
+func (s *Store) defaultTime(streamTime, now moldau.Timestamp) moldau.Timestamp {
+	if streamTime == moldau.NoTimestamp || s.spec.TimeSuffixLen > 0 {
+		return now
 	}
-	isLost, err := s.hasReadLostRecords(ctx, bounds)
-	if err != nil {
-		return false, err
-	}
-	if !isLost {
-		return false, nil
-	}
-	return s.manager.config.IsCommitted(ctx, s)
+	return streamTime
 }
 
-// hasReadLostRecords reports whether the changelog was recreated or truncated after the store has
-// read it. The offsets alone do not tell, because an unfinished refill may have made the changelog
-// longer than the store's position.
-func (s *Store) hasReadLostRecords(ctx context.Context, bounds cluster.Bounds) (bool, error) {
-	log, err := s.manager.describe(ctx, bounds.Topic)
-	if err != nil {
-		return false, err
+// rowRecord returns the changelog record of a local row.
+func (s *Store) rowRecord(key, value []byte, at, defaultTime moldau.Timestamp) record.Record {
+	if !s.spec.Timestamped {
+		at = defaultTime
 	}
-	if s.changelogID != log.ID || s.position > bounds.HighWatermark {
-		return true, nil
-	}
-	// Check that the changelog still has the record that the store has read last.
-	found, err := s.find(ctx, s.last, bounds)
-	return found == anchorReplaced, err
+	return record.Record{Key: notNull(key), Value: notNull(value), Timestamp: at, Headers: s.spec.Headers}
+}
+
+// addToChangelog writes a record of a refill, and returns its estimated size in bytes.
+func (s *Store) addToChangelog(r *record.Record) int {
+	s.changelog.Add(r)
+	s.recent.set(r.Key, r.Value)
+	return len(r.Key) + len(r.Value) + recordOverheadBytes
 }
 
 // IsLostState reports whether err says that a changelog has lost records.

@@ -25,7 +25,8 @@ import (
 //
 // If the changelog has lost records but the local rows are still that state, Restore keeps the
 // rows. NeedsRefill is then true, and the task must write the rows to the changelog again (a
-// refill).
+// refill). If only records that the local rows include are deleted, Restore resumes as usual, and the
+// running task repairs the changelog with ContinueRefill.
 func (s *Store) Restore(
 	ctx context.Context, entries [][]CommittedEntry, bounds cluster.Bounds, now moldau.Timestamp,
 ) error {
@@ -93,6 +94,8 @@ func (s *Store) restoreOnce(
 		// The operator has run `moldau streams accept`, so the changelog counts as it is.
 		s.generation = committed.nextGeneration(now)
 		committed = checkpoint{}
+	case hasLostRecords && bounds.LogStart > committed.start:
+		return s.resumeTrimmed(ctx, committed, bounds, now, err)
 	case err != nil:
 		return err
 	case !committed.exists():
@@ -151,22 +154,9 @@ func (s *Store) prepareReplay(ctx context.Context, bounds cluster.Bounds, now mo
 	if err != nil {
 		return err
 	}
-	reason := s.staleReason(bounds, log, now)
-	hasRows := s.position > 0
-	losesRows := hasRows && (s.changelogID != log.ID || s.position > bounds.HighWatermark)
-	if reason == "" {
-		// s.last is an anchor: the offset and hash of the last record that the store has read. A
-		// changelog that was truncated and has grown again has another record at that offset.
-		found, err := s.find(ctx, s.last, bounds)
-		if err != nil {
-			return err
-		}
-		// If compaction has removed the record, it is unknown whether it had been replaced. The
-		// store is rebuilt in that case too.
-		if found != anchorIntact {
-			reason = "the changelog no longer has the last record that the store has read"
-		}
-		losesRows = found == anchorReplaced
+	reason, losesRows, err := s.findStaleReason(ctx, bounds, log, now)
+	if err != nil {
+		return err
 	}
 	if losesRows {
 		s.manager.config.Logger.Warn("discarding local rows, because their changelog was deleted or truncated; "+

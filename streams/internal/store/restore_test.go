@@ -57,8 +57,8 @@ func (f *fixture) newStore(engine state.Engine) *Store {
 		Clock:          env.Real().Clock,
 		Logger:         slog.New(slog.NewTextHandler(&f.warnings, &slog.HandlerOptions{Level: slog.LevelWarn})),
 		ChangelogTopic: func(name string) string { return name },
-		IsCommitted: func(_ context.Context, s *Store) (bool, error) {
-			return s.MatchesCheckpoint([][]CommittedEntry{f.outdated, f.committed}), nil
+		FetchCommitted: func(context.Context) (Committed, error) {
+			return func(ID) [][]CommittedEntry { return [][]CommittedEntry{f.outdated, f.committed} }, nil
 		},
 	})
 	return m.Store(Spec{Name: changelog.Topic, Changelog: true}, 0)

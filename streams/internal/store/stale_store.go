@@ -41,6 +41,39 @@ func (s *Store) staleReason(log cluster.Bounds, topic cluster.Description, now m
 	return ""
 }
 
+// findStaleReason is like staleReason, but also checks that the changelog still has the last record
+// that the store has read. losesRows reports whether the store has rows that the changelog has lost.
+func (s *Store) findStaleReason(
+	ctx context.Context, bounds cluster.Bounds, topic cluster.Description, now moldau.Timestamp,
+) (reason string, losesRows bool, err error) {
+	if reason := s.staleReason(bounds, topic, now); reason != "" {
+		return reason, s.changelogID != topic.ID || s.position > bounds.HighWatermark, nil
+	}
+	// s.last is an anchor: the offset and hash of the last record that the store has read. A
+	// changelog that was truncated and has grown again has another record at that offset.
+	found, err := s.find(ctx, s.last, bounds)
+	if err != nil || found == anchorIntact {
+		return "", false, err
+	}
+	// If compaction has removed the record, it is unknown whether it had been replaced. The store is
+	// rebuilt in that case too.
+	return "the changelog no longer has the last record that the store has read", found == anchorReplaced, nil
+}
+
+// canResume reports whether the store has read a part of its changelog, and can read all the rest.
+// It then does not depend on the records below its position.
+func (s *Store) canResume(ctx context.Context, bounds cluster.Bounds, now moldau.Timestamp) (bool, error) {
+	if s.position == 0 || s.position < bounds.LogStart {
+		return false, nil
+	}
+	topic, err := s.manager.describe(ctx, bounds.Topic)
+	if err != nil {
+		return false, err
+	}
+	reason, _, err := s.findStaleReason(ctx, bounds, topic, now)
+	return err == nil && reason == "", err
+}
+
 // LacksCheckpoint reports whether some inputs have been committed, and none with the store's
 // checkpoint: the entries in the offset metadata that describe its changelog. The task has then run
 // without the store.
@@ -128,11 +161,11 @@ func (s *Store) LocalPosition(ctx context.Context) (moldau.Offset, error) {
 		return 0, err
 	}
 	if topic.ID != s.changelogID {
-		isCommitted, err := s.manager.config.IsCommitted(ctx, s)
+		committed, err := s.manager.config.FetchCommitted(ctx)
 		if err != nil {
 			return 0, err
 		}
-		if !isCommitted {
+		if !s.hasRowsOf(s.findCheckpoint(committed(s.ID()))) {
 			return 0, nil
 		}
 	}

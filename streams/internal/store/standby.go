@@ -62,6 +62,7 @@ type standbyStore struct {
 	checkAt   time.Time     // when to reload and validate the position; zero after an error
 	pollAt    time.Time     // when to fetch from the changelog next; zero means at once
 	isStale   bool          // it may have missed a tombstone, so the next check must clear it
+	isWaiting bool          // for a refill of the changelog
 	polling   bool          // a goroutine is using the store
 
 	lag      atomic.Int64              // offsets behind the last stable offset
@@ -284,57 +285,85 @@ func (s *Standbys) check(
 	if len(due) == 0 {
 		return ready, nil
 	}
+	// The checkpoints are fetched first, so that the bounds include their last records.
+	committed, err := s.manager.config.FetchCommitted(ctx)
+	if err != nil {
+		return nil, err
+	}
 	bounds, err := s.manager.config.Cluster.Bounds(ctx, changelogs)
 	if err != nil {
 		return nil, markRetriable(err)
 	}
 	for n, store := range due {
-		if err := store.loadPosition(); err != nil {
-			return nil, err
-		}
-		// Forget which record was last confirmed to be in the changelog, which may have been
-		// truncated since.
-		store.verified = anchor{}
-		// isLastCopy and prepareReplay retry their own requests. Only outdated bounds need another
-		// poll.
-		isLastCopy, err := store.isLastCopy(ctx, bounds[n])
-		if cluster.CodeOf(err) == errcode.OffsetOutOfRange {
+		// prepare retries its own requests. Only outdated bounds need another poll.
+		err := store.prepare(ctx, store.findCheckpoint(committed(store.ID())), bounds[n], now)
+		switch {
+		case cluster.CodeOf(err) == errcode.OffsetOutOfRange:
 			return nil, errStandbyRetry
-		}
-		if err != nil {
+		case IsLostState(err):
+			// The store stays due for a check until the task's owner has refilled the changelog, or
+			// has committed without the lost records.
+			store.awaitRefill(bounds[n])
+		case err != nil:
 			return nil, err
+		default:
+			store.isWaiting = false
+			store.checkAt = s.manager.now().Add(standbyCheckInterval)
+			ready = append(ready, store)
 		}
-		// The changelog has lost these rows, so they must not be cleared. The store stays due for a
-		// check until the task's owner has refilled the changelog, or has committed without them.
-		if isLastCopy {
-			continue
-		}
-		if store.isStale {
-			if err := store.rebuild(ctx, errCompacted.Error()); err != nil {
-				return nil, err
-			}
-			store.isStale = false
-		}
-		// This clears the store if it cannot resume from its position.
-		err = store.prepareReplay(ctx, bounds[n], now)
-		if cluster.CodeOf(err) == errcode.OffsetOutOfRange {
-			return nil, errStandbyRetry
-		}
-		if err != nil {
-			return nil, err
-		}
-		// A store that is empty, or was just cleared, is no longer caught up.
-		if store.position == 0 {
-			store.withinAt.Store(nil)
-		}
-		store.position = max(store.position, bounds[n].LogStart)
-		if err := store.expiry.deleteExpired(ctx, store.Store, bounds[n].LogStart); err != nil {
-			return nil, err
-		}
-		store.checkAt = s.manager.now().Add(standbyCheckInterval)
-		ready = append(ready, store)
 	}
 	return ready, nil
+}
+
+// prepare loads the store's position, and clears the store if it cannot resume from there. If it
+// would have to start over with a changelog that lacks records which c assumes, prepare returns that
+// error instead. The new rows would be incomplete, and the present ones may be the last copy.
+func (s *standbyStore) prepare(ctx context.Context, c checkpoint, bounds cluster.Bounds, now moldau.Timestamp) error {
+	if err := s.loadPosition(); err != nil {
+		return err
+	}
+	// Forget which record was last confirmed to be in the changelog, which may have been truncated
+	// since.
+	s.verified = anchor{}
+	canResume, err := s.canResume(ctx, bounds, now)
+	if err != nil {
+		return err
+	}
+	if !canResume || s.isStale {
+		topic, err := s.manager.describe(ctx, bounds.Topic)
+		if err != nil {
+			return err
+		}
+		if err := s.checkChangelog(ctx, c, bounds, topic.ID); err != nil {
+			return err
+		}
+	}
+	if s.isStale {
+		if err := s.rebuild(ctx, errCompacted.Error()); err != nil {
+			return err
+		}
+		s.isStale = false
+	}
+	if err := s.prepareReplay(ctx, bounds, now); err != nil {
+		return err
+	}
+	// A store that is empty, or was just cleared, is no longer caught up.
+	if s.position == 0 {
+		s.withinAt.Store(nil)
+	}
+	s.position = max(s.position, bounds.LogStart)
+	return s.expiry.deleteExpired(ctx, s.Store, bounds.LogStart)
+}
+
+// awaitRefill reports that the store cannot follow its changelog. That is no warning, because a
+// healthy changelog looks the same for a moment if it is purged after the checkpoint was fetched.
+func (s *standbyStore) awaitRefill(bounds cluster.Bounds) {
+	if !s.isWaiting {
+		s.manager.config.Logger.Info("standby waits until its changelog has all committed rows",
+			"store", s.spec.Name, "changelog", s.changelog)
+	}
+	s.isWaiting = true
+	s.lag.Store(int64(bounds.LastStable))
 }
 
 // apply adds fetched records and the new position to the store's batch.

@@ -63,6 +63,7 @@ type Store struct {
 	verified     anchor        // a record that the current restore has found in the changelog
 	endWhenEmpty moldau.Offset // where the changelog ended when the store was last empty
 	refill       *refill       // nil unless the entries must replace the lost records
+	trimmed      *trimmed      // nil unless the running task must refill the changelog's deleted start
 
 	// Expiry of the entries, by event time.
 	firstSegment  Segment          // earlier segments have been deleted

@@ -48,17 +48,23 @@ func (t *Task) committedStreamTime() moldau.Timestamp {
 	return streamTime
 }
 
-// isCommitted reports whether the local rows of s belong to the committed offsets of its task.
-func (i *Instance) isCommitted(ctx context.Context, s *Store) (bool, error) {
+// fetchCheckpoints implements store.Config.FetchCommitted.
+func (i *Instance) fetchCheckpoints(ctx context.Context) (store.Committed, error) {
 	offsets, err := i.fetchAllOffsets(ctx)
 	if err != nil {
-		return false, err
+		return nil, err
 	}
-	_, sub := i.plan.findStore(s.ID().Name)
-	inputs := i.inputs([]TaskID{{Sub: sub, Partition: s.ID().Partition}})
-	isOfOtherTask := func(o cluster.Offset) bool { return !slices.Contains(inputs, o.TopicPartition) }
-	offsets = slices.DeleteFunc(offsets, isOfOtherTask)
-	return s.MatchesCheckpoint(committedEntries(offsets)), nil
+	return func(id storeID) [][]store.CommittedEntry {
+		_, sub := i.plan.findStore(id.Name)
+		inputs := i.inputs([]TaskID{{Sub: sub, Partition: id.Partition}})
+		var ofTask []cluster.Offset
+		for _, o := range offsets {
+			if slices.Contains(inputs, o.TopicPartition) {
+				ofTask = append(ofTask, o)
+			}
+		}
+		return committedEntries(committedByTasks(ofTask))
+	}, nil
 }
 
 // awaitRefills waits until each of the instance's stateful tasks is open or is known to have lost

@@ -167,6 +167,9 @@ func (w *Worker) addTask(t *Task) error {
 	if err := w.openTask(t); err != nil {
 		return err
 	}
+	if slices.ContainsFunc(t.stores, (*Store).IsTrimmed) {
+		w.commitAt = time.Time{} // the refill starts after a commit
+	}
 	if !refills {
 		return nil
 	}

@@ -24,7 +24,7 @@ func (i *Instance) newStoreManager() *store.Manager {
 		Cluster:        i.cluster,
 		Engine:         i.config.Engine,
 		Observer:       &i.queries,
-		IsCommitted:    i.isCommitted,
+		FetchCommitted: i.fetchCheckpoints,
 		Clock:          i.config.Clock,
 		Logger:         i.config.Logger,
 		Application:    i.config.Application,

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -38,6 +39,9 @@ type Worker struct {
 	producerReady bool              // the producer has an ID
 	pending       store.Pending     // what the stores have written since the last commit
 	caches        []registeredCache // of all tasks, sorted so that writes are in key order; nil if outdated
+
+	// changelogBounds has the result of Instance.PollLogStarts until the worker takes it.
+	changelogBounds atomic.Pointer[partitionBounds]
 
 	// The output topics.
 	topics        map[string]*Topic
@@ -144,7 +148,7 @@ func (w *Worker) run(ctx context.Context) error {
 func (w *Worker) drain() error {
 	w.purgeAt = 0 // purge now, because there may be no next owner to do it
 	w.recordFinalPositionSums()
-	err := w.commit()
+	err := w.commitBeforeClosing(w.tasks)
 	if err != nil && w.ctx.Err() == nil && isResolvedByReprocessing(err) {
 		w.instance.log("final commit was rejected", err)
 		err = nil
@@ -168,6 +172,7 @@ func (w *Worker) runOnce(now time.Time) (busy bool, err error) {
 	if err := w.applyAssignment(); err != nil {
 		return false, err
 	}
+	w.startRefills() // of changelogs that have lost their start
 	if busy, err = w.runRounds(); err != nil {
 		return false, err
 	}
@@ -190,6 +195,9 @@ func (w *Worker) runOnce(now time.Time) (busy bool, err error) {
 	w.commitAt = now.Add(w.instance.config.CommitInterval)
 	begun := w.instance.now()
 	err = w.commit()
+	if err == nil {
+		err = w.continueRefills()
+	}
 	if err == nil {
 		err = w.advanceTime()
 	}
@@ -303,10 +311,11 @@ func (w *Worker) revokeTasks(assigned []TaskID) error {
 		w.member = m
 	}
 	mustClose := func(t *Task) bool { return !slices.Contains(assigned, t.ID) || t.hasOutdatedInputs() }
-	if !slices.ContainsFunc(w.tasks, mustClose) {
+	closing := slices.DeleteFunc(slices.Clone(w.tasks), func(t *Task) bool { return !mustClose(t) })
+	if len(closing) == 0 {
 		return nil
 	}
-	if err := w.commit(); err != nil {
+	if err := w.commitBeforeClosing(closing); err != nil {
 		return err
 	}
 	w.caches = nil

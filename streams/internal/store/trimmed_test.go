@@ -1,0 +1,70 @@
+package store
+
+import (
+	"testing"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/streams/internal/cluster"
+	"github.com/moldau/moldau/streams/state"
+)
+
+func (f *fixture) deleteRecordsBefore(offset moldau.Offset) {
+	f.check(f.cluster.DeleteRecords(f.t.Context(), []cluster.Position{cluster.At(changelog, offset)}))
+}
+
+// Each damage leaves a changelog from which a standby would get only some of the rows.
+func TestStandbyWaitsForAnIncompleteChangelog(t *testing.T) {
+	for name, damage := range map[string]func(*fixture){
+		"start deleted": func(f *fixture) { f.deleteRecordsBefore(2) },
+		"recreated and partly refilled": func(f *fixture) {
+			f.recreateChangelog()
+			f.appendRows("a", "b", "a", "b")
+		},
+	} {
+		for _, before := range []string{"", "a"} { // the rows of the standby
+			t.Run(name+", rows "+before, func(t *testing.T) {
+				onBothEngines(t, func(f *fixture, newEngine func() state.Engine) {
+					owner, standby := newEngine(), newEngine()
+					f.commit(owner, "a")
+					if before != "" {
+						f.pollStandby(standby)
+					}
+					f.commit(owner, "b", "c")
+					damage(f)
+					f.pollStandby(standby)
+					f.expect(standby, before, 0)
+					if _, err := f.restore(standby); !IsLostState(err) {
+						f.t.Fatalf("Restore on the standby returned %v", err)
+					}
+					f.refill(owner)
+					f.pollStandby(standby)
+					f.expect(standby, "abc", int64(len(before)))
+				})
+			})
+		}
+	}
+}
+
+func TestStandbyReadsAPurgedChangelog(t *testing.T) {
+	f := newFixture(t)
+	f.commit(state.NewMemory(), "a", "b", "c")
+	f.committed[1].Value = 2 // the start, once two rows have expired
+	f.deleteRecordsBefore(2)
+	standby := state.NewMemory()
+	f.pollStandby(standby)
+	f.expect(standby, "c", 0)
+}
+
+// The rows lack the last commit, but the changelog still has all that follows them.
+func TestRowsThatIncludeTheDeletedRecordsAreRestored(t *testing.T) {
+	f := newFixture(t)
+	behind := state.NewMemory()
+	f.commit(behind, "a", "b")
+	f.commit(state.NewMemory(), "c")
+	f.deleteRecordsBefore(2)
+	f.commit(behind)
+	f.expect(behind, "abc", 0)
+	if _, err := f.restore(state.NewMemory()); !IsLostState(err) {
+		t.Errorf("Restore without local rows returned %v before the refill", err)
+	}
+}
