@@ -28,7 +28,7 @@ type node struct {
 	partitioner      *partitioner    // of a source's topic or an external sink; nil for murmur2
 	openRouter       any             // if set, opens the function that picks a sink's partitions
 	sourceSettings   *sourceSettings // nil unless it is a source
-	keepNullKeys     bool            // a join needs null keys from this repartition source
+	keepNullKeys     bool            // this repartition source also gets the records with null keys
 
 	// What the operator is and what it emits. Build plans the order of records from these
 	// properties.

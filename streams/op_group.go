@@ -75,7 +75,7 @@ func (g GroupedStream[K, V]) maybeRepartition(name string, generated bool) Strea
 func (b *Builder) skipRepartitionNames() { b.nextNameIndex += 3 }
 
 // repartition routes the stream through an internal repartition topic. Records with a null key are
-// dropped unless a downstream join or deduplication needs them (ST-9, ST-26).
+// dropped unless the caller sets keepNullKeys on the resulting node (ST-9, ST-26).
 func (s Stream[K, V]) repartition(name string, generated bool, partitions int32) Stream[K, V] {
 	b := s.b
 	topic := name + "-repartition"

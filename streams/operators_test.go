@@ -108,7 +108,7 @@ func TestOperators(t *testing.T) {
 			s Stream[string, string],
 		) Stream[string, string] {
 			return s.Repartition()
-		}, "a=x@1 -=y@2 a=-@3", "a=x@1 a=-@3"},
+		}, "a=x@1 -=y@2 a=-@3", "a=x@1 -=y@2 a=-@3"},
 		{"reduce", func(s Stream[string, string]) Stream[string, string] {
 			return s.GroupByKey().Reduce(func(a, b string) string { return a + b }).ToStream()
 		}, "a=x@5 a=y@3 a=-@9 -=z@9 a=z@7", "a=x@5 a=xy@5 a=xyz@7"},

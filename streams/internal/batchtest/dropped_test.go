@@ -26,7 +26,7 @@ func TestDroppedRecordsAreCountedAndLogged(t *testing.T) {
 	}{
 		"aggregation":      {func(s textStream) { s.GroupByKey().Count() }, noKey, "null_key"},
 		"windows":          {func(s textStream) { writeFinalCounts(s.GroupByKey()) }, noKey, "null_key"},
-		"repartition":      {func(s textStream) { s.Repartition().To("out") }, noKey, "null_key"},
+		"repartition":      {func(s textStream) { streams.MapKeys(s, strings.ToUpper).ToTable() }, noKey, "null_key"},
 		"tombstone":        {func(s textStream) { s.ForEach(func(_, _ string) {}) }, noValue, "null_value"},
 		"split":            {func(s textStream) { s.Split().Branch("", never).To("out") }, complete, "no_branch"},
 		"skipped failure":  {func(s textStream) { s.ForEach(func(_, _ string) { panic("bad") }) }, complete, "failed"},

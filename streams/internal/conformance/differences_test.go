@@ -93,6 +93,13 @@ var differences = map[string]difference{
 >out all x 1
 <in a ~ 2
 `},
+	"repartition-leaves-out-null-keys": {keepsNullKeys, `<in a x 1
+>out a x 1
+<in ~ y 2
+>out ~ y 2
+<in b ~ 3
+>out b ~ 3
+`},
 	"merge-with-itself": {"a stream merged with itself emits each record twice, as if merged with a copy", `<in a x 1
 >out a x 1
 >out a x 1
@@ -274,7 +281,24 @@ var differences = map[string]difference{
 	"sliding-33":  {reason: suppressedTooEarly},
 	"sliding-39":  {reason: suppressedTooEarly},
 	"windows-19":  {reason: suppressedTooEarly},
+
+	"fixed-17":     {reason: keepsNullKeys},
+	"fixed-31":     {reason: keepsNullKeys},
+	"grouped-43":   {reason: keepsNullKeys},
+	"grouped-49":   {reason: keepsNullKeys},
+	"mixed-51":     {reason: keepsNullKeys},
+	"sessions-30":  {reason: keepsNullKeys},
+	"sessions-47":  {reason: keepsNullKeys},
+	"stateless-8":  {reason: keepsNullKeys},
+	"stateless-9":  {reason: keepsNullKeys},
+	"stateless-20": {reason: keepsNullKeys},
+	"stateless-44": {reason: keepsNullKeys},
+	"stateless-50": {reason: keepsNullKeys},
+	"stateless-54": {reason: keepsNullKeys},
+	"windows-45":   {reason: keepsNullKeys},
 }
+
+const keepsNullKeys = "ST-26: Repartition keeps null keys, so that it changes no result"
 
 const suppressedTooEarly = "Kafka Streams releases a suppressed session or sliding window 1 ms before it closes, " +
 	"and emits it again if a record then changes it (ST-55)"
