@@ -181,8 +181,7 @@ func (d *sourceDecoder[K, V]) Decode(raw *record.Record) (moldau.Timestamp, erro
 		return 0, fmt.Errorf("deserialize value: %w", err)
 	}
 	if d.extractTime != nil {
-		// The partition time is the highest timestamp so far in the record's partition.
-		r.Timestamp = d.extractTime(r, max(0, d.task.In.PartitionTime()))
+		r.Timestamp = d.extractTime(r, d.task.In)
 	}
 	return r.Timestamp, nil
 }

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
 // WithTimestampExtractor makes a source take the timestamps of its records from f. s must be the
@@ -11,7 +12,8 @@ import (
 // returns s.
 //
 // f is not called for a tombstone, which gets the highest timestamp that precedes it in its
-// partition, or the Unix epoch if there is none. A tombstone therefore never advances event time.
+// partition, or the Unix epoch if there is none. A tombstone never advances event time, and does not
+// confirm the timestamp of an outlier.
 func (s Stream[K, V]) WithTimestampExtractor(f func(K, V) time.Time) Stream[K, V] {
 	extractFromValues(f).install(s.b, s.out.node)
 	return s
@@ -20,6 +22,10 @@ func (s Stream[K, V]) WithTimestampExtractor(f func(K, V) time.Time) Stream[K, V
 // WithRecordTimestampExtractor is like WithTimestampExtractor, but f receives every record,
 // tombstones included, with its headers and its timestamp in the topic. partitionTime is the highest
 // timestamp that precedes the record in its partition, or the Unix epoch (ST-3).
+//
+// A result that is derived from partitionTime must not confirm an outlier. If the two are within a
+// second and not yet confirmed, f is therefore called again with an earlier partitionTime. That
+// second result affects only the watermark.
 func (s Stream[K, V]) WithRecordTimestampExtractor(
 	f func(r Record[K, V], partitionTime time.Time) time.Time,
 ) Stream[K, V] {
@@ -43,13 +49,13 @@ func (t Table[K, V]) WithRecordTimestampExtractor(
 }
 
 // timestampExtractor returns the timestamp of a source's record.
-type timestampExtractor[K, V any] func(r *Record[K, V], partitionTime moldau.Timestamp) moldau.Timestamp
+type timestampExtractor[K, V any] func(r *Record[K, V], in *taskrunner.Input) moldau.Timestamp
 
 func extractFromValues[K, V any](f func(K, V) time.Time) timestampExtractor[K, V] {
 	f = isolate2(f) // f receives copies of the key and the value
-	return func(r *Record[K, V], partitionTime moldau.Timestamp) moldau.Timestamp {
+	return func(r *Record[K, V], in *taskrunner.Input) moldau.Timestamp {
 		if r.NullValue {
-			return partitionTime
+			return in.InheritTime()
 		}
 		return timestamp(f(r.Key, r.Value))
 	}
@@ -57,8 +63,10 @@ func extractFromValues[K, V any](f func(K, V) time.Time) timestampExtractor[K, V
 
 func extractFromRecords[K, V any](f func(Record[K, V], time.Time) time.Time) timestampExtractor[K, V] {
 	copyRecord := recordCopier[K, V]()
-	return func(r *Record[K, V], partitionTime moldau.Timestamp) moldau.Timestamp {
-		return timestamp(f(copyRecord(r), timeOf(partitionTime)))
+	return func(r *Record[K, V], in *taskrunner.Input) moldau.Timestamp {
+		return in.ExtractTime(func(partitionTime moldau.Timestamp) moldau.Timestamp {
+			return timestamp(f(copyRecord(r), timeOf(partitionTime)))
+		})
 	}
 }
 

@@ -69,6 +69,9 @@ type Input struct {
 	ready     bool          // the next record is decoded
 	next      moldau.Offset // earlier records are processed, and are skipped if they are read again
 	suspended bool          // this is a copy that an asynchronous operator holds
+	// ownTime is the time that the next record vouches for. It is Time unless that is derived from the
+	// partition time, and NoTimestamp if the record has no time of its own.
+	ownTime moldau.Timestamp
 }
 
 // loadNext decodes the input's next record, unless one is ready or none has been fetched. A corrupt
@@ -146,10 +149,12 @@ func (t *Task) decodeOrFail(in *Input) bool {
 func (t *Task) decode(in *Input) error {
 	t.worker.activity.at(in)
 	call := func() (err error) {
+		in.ownTime = maxTimestamp // a timestamp extractor may lower it
 		in.Time, err = in.handler.Decode(&in.raw)
 		// A record that the task has sent to itself is merged at the time of the input record that
 		// caused it. timeShift is 0 for other records.
 		in.Time += in.timeShift
+		in.ownTime = min(in.ownTime, in.Time)
 		return err
 	}
 	if in.source.Lossless { // its records must not be skipped, so mark a failure as unskippable
@@ -161,9 +166,6 @@ func (t *Task) decode(in *Input) error {
 	}
 	return nil
 }
-
-// PartitionTime returns the highest timestamp among the processed records, or NoTimestamp.
-func (in *Input) PartitionTime() moldau.Timestamp { return in.time }
 
 // readRecord reads the next record into in.raw and reports whether there was one.
 func (in *Input) readRecord() (bool, error) {
@@ -225,10 +227,12 @@ func (in *Input) advance() {
 	}
 }
 
-// observe records that a record with timestamp at is being processed.
-func (p *inputPartition) observe(at moldau.Timestamp) {
-	p.time = max(p.time, at)
-	p.recent = [2]moldau.Timestamp{p.recent[1], at}
+// observe notes that the decoded record is being processed.
+func (in *Input) observe() {
+	in.time = max(in.time, in.Time)
+	if in.ownTime != moldau.NoTimestamp {
+		in.recent = [2]moldau.Timestamp{in.recent[1], in.ownTime}
+	}
 }
 
 // floor returns the time from which the partition's unread records are expected: the lower of the

@@ -75,22 +75,31 @@ func (c *sourceClock) markEmpty(now moldau.Timestamp) {
 // name ordinaryProducers.
 const ordinaryProducers = ""
 
+// findProducer returns the time of the named producer, or nil.
+func (c *sourceClock) findProducer(name string) *producerTime {
+	at := slices.IndexFunc(c.producers, func(t *producerTime) bool { return t.name == name })
+	if at < 0 {
+		return nil
+	}
+	return c.producers[at]
+}
+
 // producer returns the time of the named producer, and creates it if necessary.
 func (p *inputPartition) producer(name string, now moldau.Timestamp) *producerTime {
-	at := slices.IndexFunc(p.clock.producers, func(t *producerTime) bool { return t.name == name })
-	if at < 0 {
-		at = len(p.clock.producers)
-		p.clock.producers = append(p.clock.producers, &producerTime{
+	found := p.clock.findProducer(name)
+	if found == nil {
+		found = &producerTime{
 			name:        name,
 			confirmed:   moldau.NoTimestamp,
 			last:        moldau.NoTimestamp,
 			expected:    moldau.NoTimestamp,
 			confirmedAt: now,
 			lastAt:      now,
-		})
+		}
+		p.clock.producers = append(p.clock.producers, found)
 	}
-	p.clock.producers[at].heardAt = now
-	return p.clock.producers[at]
+	found.heardAt = now
+	return found
 }
 
 // upstreamProducer is like producer for the output of another application.
@@ -166,14 +175,15 @@ func (t *Task) confirmTime(in *Input) {
 		in.clock.current = in.headerlessProducer(t.worker.now)
 	}
 	if in.movesTime() {
-		in.clock.current.confirm(in.Time, in.clock.config.maxLead())
+		in.clock.current.confirm(in.ownTime, in.clock.config.maxLead())
 	}
 }
 
 // movesTime reports whether the timestamp of the decoded record counts. The time of an upstream
 // application comes from its watermarks, and not from its records.
 func (in *Input) movesTime() bool {
-	return in.clock.current != nil && in.clock.current.name == ordinaryProducers && in.Time <= maxWatermark
+	isOrdinary := in.clock.current != nil && in.clock.current.name == ordinaryProducers
+	return isOrdinary && in.ownTime != moldau.NoTimestamp && in.ownTime <= maxWatermark
 }
 
 // advanceSource is called when a record of an input topic is about to be processed.
@@ -182,7 +192,7 @@ func (t *Task) advanceSource(in *Input) {
 	in.clock.emptySince = moldau.NoTimestamp
 	in.clock.advancedTo = moldau.NoTimestamp
 	if in.movesTime() {
-		in.clock.current.advance(in.Time, in.watermark, t.worker.now)
+		in.clock.current.advance(in.ownTime, in.watermark, t.worker.now)
 	}
 	if in.clock.mayLackTopics { // only the watermark of the source can wait for such a topic
 		return

@@ -285,7 +285,7 @@ func (t *Task) process(limit int, startsRound bool) (failed *Input, n int, err e
 // alarms that precede it.
 func (t *Task) advanceToRecord(in *Input) error {
 	t.StreamTime = max(t.StreamTime, in.Time)
-	in.observe(in.Time)
+	in.observe()
 	t.startStep()
 	for _, d := range in.fedDetours {
 		d.feederTime = in.Time // the time for what caches later send through this detour

@@ -1,0 +1,35 @@
+package taskrunner
+
+import "github.com/moldau/moldau"
+
+// A timestamp extractor may derive a record's timestamp from the partition time, the highest timestamp
+// among the processed records. If that is an outlier, the record merely repeats it. Operators see the
+// derived timestamp, but the watermark uses only Input.ownTime.
+
+// InheritTime returns the partition time, or 0 if there is none, as the timestamp of the record that
+// is being decoded. The record then neither confirms nor contradicts the time of its predecessor.
+func (in *Input) InheritTime() moldau.Timestamp {
+	in.ownTime = moldau.NoTimestamp
+	return max(0, in.time)
+}
+
+// ExtractTime returns the timestamp that extract gives the record that is being decoded. If that may
+// repeat an unconfirmed partition time, a second call shows what the record would get without it.
+func (in *Input) ExtractTime(extract func(partitionTime moldau.Timestamp) moldau.Timestamp) moldau.Timestamp {
+	partitionTime := max(0, in.time)
+	at := extract(partitionTime)
+	var confirmed moldau.Timestamp
+	if ordinary := in.clock.findProducer(ordinaryProducers); ordinary != nil {
+		confirmed = max(0, ordinary.confirmed)
+	}
+	if !isCloseTo(at, partitionTime) || isCloseTo(partitionTime, confirmed) {
+		return at
+	}
+	in.ownTime = extract(confirmed)
+	if in.ownTime != at && isCloseTo(in.ownTime, confirmed) { // the result just follows the argument
+		in.ownTime = moldau.NoTimestamp
+	}
+	return at
+}
+
+func isCloseTo(a, b moldau.Timestamp) bool { return max(a, b)-min(a, b) <= maxClockSkew }
