@@ -53,6 +53,9 @@ func (s *progressSnapshot) markIdlePartitions(previous *progressSnapshot, config
 // so p still holds the other partitions at that watermark, the limit, for lack of a better
 // estimate. The limit is maxTimestamp if there is none.
 func (s *progressSnapshot) awaitsUpstream(p partitionProgress, source *Flow) (isAwaited bool, limit moldau.Timestamp) {
+	if p.entries.hasOmittedWriters() { // they are not polled
+		return true, maxTimestamp
+	}
 	limit = maxTimestamp
 	// The entries are the named values in p's offset metadata. Each of these names an upstream
 	// sink, and has the watermark that the task has reached for it.

@@ -119,6 +119,9 @@ func (b *metadataBudget) reserve(names ...string) bool {
 	return true
 }
 
+// spareBytes returns the room that no entry has reserved, and that can be used without packing.
+func (b *metadataBudget) spareBytes() int { return max(0, b.limit-metadataBytes(b.names)) }
+
 // reserveOptional is like reserve for entries that dropOptionalToAvoidPacking may omit. It
 // remembers its result.
 func (b *metadataBudget) reserveOptional(names ...string) bool {

@@ -97,14 +97,13 @@ func maxPartitionBytes(source Source, lanes int) int {
 		return n + entryBytes(offsetmeta.RepartitionEntry) + laneBytes*min(lanes, maxInlineLanes)
 	}
 	// Upstream applications that write an input topic each advance in event time at their own pace,
-	// so the slowest few get an entry with their time. Its name is producerEntryPrefix and at most
-	// maxUpstreamSinkBytes that identify the writer. Without such writers, two entries about
-	// timestamps that leap ahead may use this room.
+	// so they get an entry with their time; see fitProducerEntries. Without such writers, two entries
+	// about timestamps that leap ahead may use this room.
 	n += idlenessEntries * entryBytes(emptySinceEntry)
 	if source.Latest {
 		n += entryBytes(initialPartitionsEntry)
 	}
-	return n + maxCommittedProducers*(entryBytes(producerEntryPrefix)+maxUpstreamSinkBytes)
+	return n + minProducerBytes
 }
 
 func (p inputProgress) append(b []byte) []byte {

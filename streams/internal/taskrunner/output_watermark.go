@@ -55,14 +55,9 @@ func (s upstreamSink) String() string {
 	return s.id + "/0/" + strconv.FormatBool(s.mayBeRetimed)[:1] + "/" + s.application
 }
 
-// maxUpstreamSinkBytes limits the text of an upstreamSink, which is committed in offset metadata.
-// It has room for an application ID that is as long as a topic name. A reader ignores the
-// watermarks of an application whose text is longer.
-const maxUpstreamSinkBytes = 280
-
 func parseUpstreamSink(text string) (upstreamSink, bool) {
 	parts := strings.SplitN(text, "/", 4)
-	if len(parts) != 4 || len(text) > maxUpstreamSinkBytes {
+	if len(parts) != 4 {
 		return upstreamSink{}, false
 	}
 	return upstreamSink{application: parts[3], id: parts[0], mayBeRetimed: parts[2] != "f"}, true
@@ -128,6 +123,9 @@ func (t *Task) stripWatermarkHeader(in *Input) {
 		isSink := func(p *producerTime) bool { return p.name == sink.String() }
 		in.clock.producers = slices.DeleteFunc(in.clock.producers, isSink)
 		return
+	}
+	if in.clock.unknownWriters > 0 && in.clock.findProducer(sink.String()) == nil {
+		in.clock.unknownWriters--
 	}
 	// The partition keeps a separate event time for each upstream sink that writes it.
 	upstream := in.upstreamProducer(sink, t.worker.now)

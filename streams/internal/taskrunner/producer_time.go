@@ -43,6 +43,7 @@ type producerTime struct {
 	// records' own timestamps as if an ordinary producer had sent them. The partition has the lower
 	// of the two.
 	mayChangeTimestamps bool
+	isOmitted           bool // the last commit had no room for its entry
 
 	// Wall-clock times:
 	confirmedAt moldau.Timestamp // when the producer was last seen at the confirmed time

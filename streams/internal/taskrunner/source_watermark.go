@@ -42,6 +42,11 @@ type sourceClock struct {
 	config    *Config
 	producers []*producerTime
 	current   *producerTime // that the records of the current batch advance; nil until it is known
+	// unknownWriters counts the upstream applications that the restored commit had no room for, and
+	// that have not written since. The time stays at heldAt while there are any.
+	unknownWriters int
+	heldAt         moldau.Timestamp
+	loggedOmitted  bool // a commit without room for all producers has been reported
 	// batchStart is the base offset of the current batch. hasBatchStart is set once the record with
 	// that offset has been read. Compaction may have removed it.
 	batchStart    moldau.Offset
@@ -142,6 +147,9 @@ func (p *inputPartition) times() partitionTimes {
 	if len(p.clock.producers) == 0 {
 		limit = moldau.NoTimestamp
 	}
+	if p.clock.unknownWriters > 0 {
+		limit = p.clock.heldAt
+	}
 	lowest := partitionTimes{confirmed: limit, latest: limit, jump: limit}
 	for _, t := range p.clock.producers {
 		lowest.confirmed = min(lowest.confirmed, t.confirmed)
@@ -236,9 +244,10 @@ func (t *Task) followSource(p *inputPartition, s *progressSnapshot) {
 }
 
 // forgetQuietProducers removes the producers that have been quiet for the idle timeout while another
-// one has written to the partition. It keeps upstream applications that have more to write.
+// one has written to the partition. It keeps upstream applications that may have more to write.
 func (t *Task) forgetQuietProducers(p *inputPartition, s *progressSnapshot) {
-	if len(p.clock.producers) < 2 {
+	// A forgotten application that returns would be mistaken for one of the unknown ones.
+	if len(p.clock.producers) < 2 || p.clock.unknownWriters > 0 {
 		return
 	}
 	var newest moldau.Timestamp
@@ -252,7 +261,9 @@ func (t *Task) forgetQuietProducers(p *inputPartition, s *progressSnapshot) {
 	needsOrdinaryTime := slices.ContainsFunc(p.clock.producers, mayChangeTimestamps)
 	p.clock.producers = slices.DeleteFunc(p.clock.producers, func(producer *producerTime) bool {
 		quiet := saturate.Millis(newest - max(producer.heardAt, noOutageSince))
-		isActive := producer == p.clock.current || s.upstream[producer.name].pending
+		upstream, isPolled := s.upstream[producer.name]
+		mayHaveOutput := producer.name != ordinaryProducers && (!isPolled || upstream.pending)
+		isActive := producer == p.clock.current || mayHaveOutput
 		isNeeded := needsOrdinaryTime && producer.name == ordinaryProducers
 		if isActive || isNeeded || quiet <= t.worker.instance.config.IdleTimeout {
 			return false
@@ -274,10 +285,8 @@ const (
 	emptySinceEntry     = partitionEntryPrefix + "q"
 	advancedToEntry     = partitionEntryPrefix + "w"
 	producerEntryPrefix = partitionEntryPrefix + "@" // followed by the producer's name
+	omittedWritersEntry = partitionEntryPrefix + "o" // the number of upstream applications without an entry
 )
-
-// maxCommittedProducers limits the space that the producers of a partition take in the metadata.
-const maxCommittedProducers = 3
 
 // addClockEntries adds the state of p.clock to the entries for a commit.
 func (p *inputPartition) addClockEntries(to entries) {
@@ -287,6 +296,9 @@ func (p *inputPartition) addClockEntries(to entries) {
 	}
 	to.setIfKnown(emptySinceEntry, p.clock.emptySince)
 	to.setIfKnown(advancedToEntry, p.clock.advancedTo)
+	if omitted := p.clock.omittedWriters(); omitted > 0 {
+		to[omittedWritersEntry] = moldau.Timestamp(omitted)
+	}
 	if len(p.clock.producers) == 0 && p.time == moldau.NoTimestamp {
 		return
 	}
@@ -305,9 +317,10 @@ func (p *inputPartition) addClockEntries(to entries) {
 		}
 		return
 	}
-	slowest := slices.SortedFunc(slices.Values(p.clock.producers), compareProducerTimes)
-	for _, producer := range slowest[:min(len(slowest), maxCommittedProducers)] {
-		to[producerEntryPrefix+producer.name] = producer.confirmed
+	for _, producer := range p.clock.producers {
+		if !producer.isOmitted {
+			to[producerEntryPrefix+producer.name] = producer.confirmed
+		}
 	}
 }
 
@@ -329,6 +342,8 @@ func (t *Task) restoreClock(p *inputPartition, from entries) {
 		}
 	}
 	times := committedTimes(from, p.time)
+	p.clock.unknownWriters = int(from[omittedWritersEntry])
+	p.clock.heldAt = times.confirmed
 	if len(p.clock.producers) == 0 && times.jump != moldau.NoTimestamp {
 		seenAt := now
 		// The time between bounded runs counts as time in which the producer was silent.

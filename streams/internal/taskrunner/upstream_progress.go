@@ -287,7 +287,7 @@ func (u *upstreamPoll) awaitsWriter(o committedOffset) bool {
 			return true
 		}
 	}
-	return false
+	return o.entries.hasOmittedWriters()
 }
 
 // hasOutputBeyond reports whether a sink has more records or a later watermark for a reader that

@@ -1,0 +1,58 @@
+package taskrunner
+
+import (
+	"errors"
+	"slices"
+)
+
+// Each upstream application that writes a partition has an entry in that partition's offset metadata.
+// The entry makes all instances poll the application, and tells the next owner to wait for it. If there
+// is no room for all, the commit has the slowest ones and the number of the others:
+//   - The partition does not become idle, because an omitted application may be down.
+//   - The task keeps the omitted ones. Each gets an entry when it is among the slowest.
+//   - The next owner does not know their names. It holds the partition's time until that many further
+//     applications have written.
+
+// minProducerBytes is the room that every partition of an input topic has for those entries. It suffices
+// for three applications whose IDs are as long as a topic name.
+const minProducerBytes = 882
+
+var errTooManyWriters = errors.New("the partition does not become idle, and after a restart holds the watermark " +
+	"until each of them has written again; give them shorter IDs or separate topics")
+
+// fitProducerEntries decides which producers of p the next commit names.
+func (t *Task) fitProducerEntries(p *inputPartition) {
+	room := minProducerBytes + t.budget.spareBytes()
+	room -= entryBytes(producerEntryPrefix+ordinaryProducers) + entryBytes(omittedWritersEntry)
+	for _, producer := range slices.SortedStableFunc(slices.Values(p.clock.producers), compareProducerTimes) {
+		if producer.name == ordinaryProducers {
+			continue
+		}
+		size := entryBytes(producerEntryPrefix + producer.name)
+		producer.isOmitted = size > room
+		if !producer.isOmitted {
+			room -= size
+		}
+	}
+	omitted := p.clock.omittedWriters()
+	if omitted == 0 || p.clock.loggedOmitted {
+		return
+	}
+	p.clock.loggedOmitted = true
+	t.worker.instance.log("offset metadata has no room for all applications that write a partition", errTooManyWriters,
+		"topic", p.queue.Topic, "partition", p.queue.Partition, "omitted", omitted)
+}
+
+// omittedWriters returns the number of upstream applications that the next commit does not name.
+func (c *sourceClock) omittedWriters() int {
+	n := c.unknownWriters
+	for _, producer := range c.producers {
+		if producer.isOmitted {
+			n++
+		}
+	}
+	return n
+}
+
+// hasOmittedWriters reports whether an offset's entries lack some applications that write its partition.
+func (e entries) hasOmittedWriters() bool { return e[omittedWritersEntry] > 0 }
