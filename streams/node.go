@@ -37,6 +37,7 @@ type node struct {
 	lateOutputs      []any                    // for each input, the *lateOutput that gets its late records
 	isTable          bool                     // emits table changes
 	convertsToStream bool                     // turns table changes into records
+	emitsLateRecords bool                     // added by Late
 	isUserProcessor  bool                     // added by Process or ProcessValues
 	ignoresOrder     bool                     // its final result does not depend on the order of its input
 	async            bool                     // it is AsyncMapValues

@@ -108,6 +108,7 @@ func (l *lateOutput[K, V]) stream() Stream[K, V] {
 		in := l.partitioned
 		n := in.b.addNamedNode(processorNode, l.from.name+"-late")
 		n.convertsToStream = true // it emits plain records even if its parent is a table
+		n.emitsLateRecords = true
 		connect(l.from, n)
 		l.late = Some(newStream(in.b, n, in.keys, in.values, in.repartitionRequired))
 	}

@@ -153,6 +153,11 @@ func (g *flowGraph) processorsUpstreamOf(nodes []*node) []string {
 	return names
 }
 
+// receivesLateRecords reports whether the result of Late reaches one of the nodes.
+func (g *flowGraph) receivesLateRecords(nodes []*node) bool {
+	return slices.ContainsFunc(reachable(g.predecessors, nodes...), func(n *node) bool { return n.emitsLateRecords })
+}
+
 // sinksOfSameTopic returns the sinks that may write the topic of sink.
 func (g *flowGraph) sinksOfSameTopic(sink *node) []*node {
 	return filterNodes(g.nodes, func(n *node) bool {
@@ -184,6 +189,9 @@ func (g *flowGraph) describeSinks() {
 		sink := &taskrunner.Sink{
 			Watermark: g.watermarkInputs(ancestorsInTask(writers...)),
 			Retimed:   len(g.processorsUpstreamOf(writers)) > 0,
+		}
+		if !n.hasInternalTopic && g.receivesLateRecords(writers) {
+			sink.Retimed = true // the watermark alone would make them late for their reader too
 		}
 		g.sinks[n] = share(sink)
 		if !n.hasInternalTopic {

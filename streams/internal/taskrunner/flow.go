@@ -83,7 +83,9 @@ type WatermarkInputs struct {
 type Sink struct {
 	ID        string // short, and the same on all instances
 	Watermark WatermarkInputs
-	Retimed   bool // an upstream processor may have changed the timestamps
+	// Retimed is set if records may be behind the watermark: an upstream processor may have changed their
+	// timestamps, or they are late records or dead letters.
+	Retimed bool
 }
 
 // OperatorTime describes how the clock of an operator advances.

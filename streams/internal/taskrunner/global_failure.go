@@ -101,6 +101,11 @@ func (g *globals) sendDeadLetter(ctx context.Context, topic string, letter *reco
 	if err != nil {
 		return err
 	}
+	// The watermark does not wait for global tables. The header keeps this record's timestamp from
+	// making the dead letters of the tasks late.
+	if sink := g.instance.deadLetterSink; sink != nil {
+		letter = g.instance.newOutputWriter(topic, sink).withHeader(letter)
+	}
 	b := record.NewBuilder(0 /* base offset */)
 	b.Add(*letter)
 	batch, err := b.Build(nil /* codecs */)

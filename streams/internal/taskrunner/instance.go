@@ -104,6 +104,8 @@ type Instance struct {
 	config  Config
 	cluster cluster.Cluster
 	retrier cluster.Retrier
+	// deadLetterSink describes the watermark of all dead letter topics. It is nil if they have none.
+	deadLetterSink *Sink
 
 	// These are set before the goroutines start.
 	ctx     context.Context // of the workers; it outlives the context of Run
@@ -166,6 +168,7 @@ func New(c cluster.Cluster, plan *Plan, config Config) *Instance {
 		stuck:        make([]atomic.Pointer[Task], config.Workers),
 		loggedCounts: make(map[string]int32),
 	}
+	i.deadLetterSink = newDeadLetterSink(plan, &config)
 	i.group = i.newGroup()
 	i.fetcher = newFetcher(i)
 	i.stores = i.newStoreManager()

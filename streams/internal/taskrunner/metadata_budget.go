@@ -182,6 +182,7 @@ func (t *Task) chooseMetadataEntries() (err error) {
 		case slices.Contains(t.budget.names, name): // it already has room, even if it is not used yet
 		case t.unusedEntries[name]: // it was restored from the last commit, but no operator uses it
 			unused = append(unused, name)
+		case name == deadLetterEntry: // it gets room below
 		case strings.HasPrefix(name, retimingEntryPrefix):
 			ofProcessors = append(ofProcessors, name)
 		case isIncompleteEntry(name):
@@ -202,6 +203,10 @@ func (t *Task) chooseMetadataEntries() (err error) {
 			delete(t.metadata, name)
 			omitted = append(omitted, "the timestamps of a processor")
 		}
+	}
+	if i.deadLetterSink != nil && !t.budget.reserve(deadLetterEntry) {
+		delete(t.metadata, deadLetterEntry)
+		omitted = append(omitted, "the watermark of dead letters, for which their readers wait")
 	}
 	for _, name := range ofIncompleteStores {
 		if !t.budget.reserve(name) {

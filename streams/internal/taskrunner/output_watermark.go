@@ -71,8 +71,7 @@ type outputWriter struct {
 	headers headerBuffer
 }
 
-func (t *Task) newOutputWriter(topic string, sink *Sink) *outputWriter {
-	i := t.worker.instance
+func (i *Instance) newOutputWriter(topic string, sink *Sink) *outputWriter {
 	name := upstreamSink{application: i.config.Application, id: sink.ID, mayBeRetimed: sink.Retimed}
 	return &outputWriter{sink: sink, latest: &i.poller.latest, suffix: " " + topicHash(topic) + " " + name.String()}
 }
@@ -85,6 +84,11 @@ func (w *outputWriter) addTo(buffer *producer.Buffer, r *record.Record) {
 	if !endsWithReservedKey(r.Headers) && buffer.ExtendRun(w.sink, r) {
 		return // r follows a record of this sink in the same batch
 	}
+	buffer.StartRun(w.sink, w.withHeader(r))
+}
+
+// withHeader returns r with a watermark header. The result is valid until the next call.
+func (w *outputWriter) withHeader(r *record.Record) *record.Record {
 	watermark := moldau.NoTimestamp
 	// lowest is maxTimestamp if the poll has found no input for the sink, as for a pattern without
 	// topics. Sending that would make all later records late.
@@ -93,7 +97,7 @@ func (w *outputWriter) addTo(buffer *producer.Buffer, r *record.Record) {
 	}
 	w.headers.value = strconv.AppendInt(w.headers.value[:0], int64(watermark), 10)
 	w.headers.value = append(w.headers.value, w.suffix...)
-	w.headers.startRun(buffer, w.sink, r, watermarkHeaderKey)
+	return w.headers.tag(r, watermarkHeaderKey)
 }
 
 // stripWatermarkHeader removes the watermark header from the current record of an input topic, and
@@ -114,8 +118,11 @@ func (t *Task) stripWatermarkHeader(in *Input) {
 	if !ok || err != nil {
 		return
 	}
-	if i := t.worker.instance; sink.application == i.config.Application && i.plan.feedsItself(in.source.Flow) {
-		return // the watermark would wait for itself
+	i := t.worker.instance
+	isOwn := sink.application == i.config.Application
+	if isOwn && (sink.id == deadLetterSinkID || i.plan.feedsItself(in.source.Flow)) {
+		in.clock.current = nil // the batch may have begun with the records of another sink
+		return                 // the watermark would wait for itself
 	}
 	if in.clock.hasAppendTime && !in.source.Flow.ExtractsTimestamps {
 		// The broker has replaced the timestamps, and its own are in order. The sink may be known from

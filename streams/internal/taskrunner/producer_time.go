@@ -43,6 +43,7 @@ type producerTime struct {
 	// records' own timestamps as if an ordinary producer had sent them. The partition has the lower
 	// of the two.
 	mayChangeTimestamps bool
+	needsOrdinaryTime   bool // that second time is kept even while no record advances it
 	isOmitted           bool // the last commit had no room for its entry
 
 	// Wall-clock times:

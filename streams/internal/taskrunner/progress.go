@@ -30,6 +30,7 @@ type progressSnapshot struct {
 	sourceGroups     map[int]groupProgress
 	sourceWatermarks map[*Flow]inputWatermark    // each source's watermark, or the lowest one upstream
 	sinks            map[*Sink]sinkProgress      // the watermarks that the writing tasks have committed
+	deadLetters      deadLetterProgress          // zero unless Instance.deadLetterSink is set
 	upstream         map[string]upstreamProgress // of other applications that write our input
 	highestEntries   map[int]entries             // by sub-topology, the maximum of each metadata entry
 	positionSums     positionSums                // of the committed offsets

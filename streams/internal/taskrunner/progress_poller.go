@@ -197,6 +197,9 @@ func (pp *progressPoller) poll(ctx context.Context, now func() time.Time) error 
 	snapshot.deriveWatermarks(config)
 	pp.holdWatermarksForNewTopics(ctx, previous, snapshot)
 	snapshot.collectSinkWatermarks(pp.instance.plan)
+	if sink := pp.instance.deadLetterSink; sink != nil {
+		snapshot.collectDeadLetterProgress(sink)
+	}
 	pp.latest.Store(snapshot)
 	return nil
 }

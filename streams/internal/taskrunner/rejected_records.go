@@ -130,6 +130,10 @@ func (w *Worker) sendDeadLetter(topic string, letter *record.Record) error {
 	if err != nil {
 		return errors.Join(errors.New("cannot write to the dead letter topic"), err)
 	}
+	// Only dead letters use this Topic directly. Task.Topic returns others that share its buffers.
+	if sink := w.instance.deadLetterSink; sink != nil && to.writer == nil {
+		to.writer = w.instance.newOutputWriter(topic, sink)
+	}
 	w.deadLetters.add(topic, letter)
 	to.Send(letter)
 	return nil

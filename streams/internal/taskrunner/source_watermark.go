@@ -115,6 +115,8 @@ func (p *inputPartition) upstreamProducer(sink upstreamSink, now moldau.Timestam
 		// The records therefore advance the time of the ordinary producers, which is a second
 		// limit.
 		upstream.mayChangeTimestamps = true
+		// Dead letters are rare. The time of the last one must not hold back other output in the partition.
+		upstream.needsOrdinaryTime = sink.id != deadLetterSinkID || p.source.Flow.ExtractsTimestamps
 		p.producer(ordinaryProducers, now)
 	}
 	return upstream
@@ -144,7 +146,9 @@ type partitionTimes struct {
 // times returns the lowest times among the partition's producers.
 func (p *inputPartition) times() partitionTimes {
 	limit := maxWatermark
-	if len(p.clock.producers) == 0 {
+	// The watermark of dead letters is maxWatermark if this application ignores it.
+	hasTime := func(t *producerTime) bool { return t.name == ordinaryProducers || t.confirmed != maxWatermark }
+	if !slices.ContainsFunc(p.clock.producers, hasTime) {
 		limit = moldau.NoTimestamp
 	}
 	if p.clock.unknownWriters > 0 {
@@ -257,8 +261,9 @@ func (t *Task) forgetQuietProducers(p *inputPartition, s *progressSnapshot) {
 	// Silence counts only while this instance could see all partitions.
 	noOutageSince := moldau.Timestamp(s.noOutageSince.UnixMilli())
 	// The time of the ordinary producers also tracks the records whose timestamps may have changed.
-	mayChangeTimestamps := func(producer *producerTime) bool { return producer.mayChangeTimestamps }
-	needsOrdinaryTime := slices.ContainsFunc(p.clock.producers, mayChangeTimestamps)
+	needsOrdinaryTime := slices.ContainsFunc(p.clock.producers, func(producer *producerTime) bool {
+		return producer.needsOrdinaryTime
+	})
 	p.clock.producers = slices.DeleteFunc(p.clock.producers, func(producer *producerTime) bool {
 		quiet := saturate.Millis(newest - max(producer.heardAt, noOutageSince))
 		upstream, isPolled := s.upstream[producer.name]

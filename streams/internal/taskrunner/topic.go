@@ -39,7 +39,7 @@ func (t *Task) Topic(name string, internal bool) *Topic {
 		outputs := t.worker.instance.plan.Outputs
 		return &Topic{
 			topicBuffers: topic.topicBuffers,
-			writer:       t.newOutputWriter(name, cmp.Or(outputs[name], outputs[dynamicTopics])),
+			writer:       t.worker.instance.newOutputWriter(name, cmp.Or(outputs[name], outputs[dynamicTopics])),
 		}
 	}
 	repartition := &Topic{topicBuffers: topic.topicBuffers, end: new(headerBuffer)}

@@ -78,14 +78,19 @@ func sinkEntry(sinkID string) string { return sinkEntryPrefix + sinkID }
 // openSinks creates the watermarks of the task's sinks, and removes the entries of sinks that the
 // topology no longer has. It must run before the operators are built.
 func (t *Task) openSinks() {
+	hasDeadLetters := t.worker.instance.deadLetterSink != nil
 	maps.DeleteFunc(t.metadata, func(name string, _ *moldau.Timestamp) bool {
 		id, isSink := strings.CutPrefix(name, sinkEntryPrefix)
 		exists := slices.ContainsFunc(t.sub.WatermarkSinks, func(s *Sink) bool { return s.ID == id })
+		exists = exists || (hasDeadLetters && id == deadLetterSinkID)
 		return (isSink && !exists) || strings.HasPrefix(name, legacyHoldPrefix)
 	})
 	for _, sink := range t.sub.WatermarkSinks {
 		entry := t.metadataEntry(sinkEntry(sink.ID))
 		t.sinks = append(t.sinks, &sinkWatermark{sink: sink, entry: entry, committed: *entry})
+	}
+	if hasDeadLetters {
+		t.metadataEntry(deadLetterEntry)
 	}
 }
 
@@ -228,6 +233,7 @@ func (t *Task) advanceTime() error {
 		return err
 	}
 	t.updateWatermarks()
+	t.advanceDeadLetterWatermark(latest)
 	t.reportWatermarks(latest)
 	return t.finishRun(latest) // closes the windows if a run has reached the end of the input
 }

@@ -71,7 +71,7 @@ func (w *repartitionWriter) addTo(buffer *producer.Buffer, r *record.Record) {
 		w.headers.value = binary.AppendUvarint(w.headers.value, uint64(w.input.topicID))
 		w.headers.value = binary.AppendUvarint(w.headers.value, uint64(w.input.end))
 	}
-	w.headers.startRun(buffer, w, r, writerHeaderKey)
+	buffer.StartRun(w, w.headers.tag(r, writerHeaderKey))
 }
 
 // headerBuffer is reusable memory for adding a header to a record.
@@ -90,11 +90,6 @@ func (b *headerBuffer) tag(r *record.Record, key string) *record.Record {
 	b.tagged = *r
 	b.tagged.Headers = b.all
 	return &b.tagged
-}
-
-// startRun adds r to a buffer, with a last header that has the given key and b.value.
-func (b *headerBuffer) startRun(buffer *producer.Buffer, writer any, r *record.Record, key string) {
-	buffer.StartRun(writer, b.tag(r, key))
 }
 
 // lastHeader returns the value of the last header, if that has the given key.
