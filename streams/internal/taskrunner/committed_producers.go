@@ -14,7 +14,7 @@ import (
 //     applications have written.
 
 // minProducerBytes is the room that every partition of an input topic has for those entries. It suffices
-// for three applications whose IDs are as long as a topic name.
+// for three applications whose IDs are as long as a topic name, and a few small entries.
 const minProducerBytes = 882
 
 var errTooManyWriters = errors.New("the partition does not become idle, and after a restart holds the watermark " +
@@ -23,7 +23,8 @@ var errTooManyWriters = errors.New("the partition does not become idle, and afte
 // fitProducerEntries decides which producers of p the next commit names.
 func (t *Task) fitProducerEntries(p *inputPartition) {
 	room := minProducerBytes + t.budget.spareBytes()
-	room -= entryBytes(producerEntryPrefix+ordinaryProducers) + entryBytes(omittedWritersEntry)
+	room -= entryBytes(producerEntryPrefix + ordinaryProducers)
+	room -= entryBytes(omittedWritersEntry) + entryBytes(endedAtEntry)
 	for _, producer := range slices.SortedStableFunc(slices.Values(p.clock.producers), compareProducerTimes) {
 		if producer.name == ordinaryProducers {
 			continue

@@ -59,6 +59,8 @@ type sourceClock struct {
 	mayLackTopics bool
 	// activeAt is the wall-clock time of the last bounded run that found new records.
 	activeAt moldau.Timestamp
+	// endedAt is the watermark to which App.RunToEnd has raised the partition, or NoTimestamp.
+	endedAt moldau.Timestamp
 
 	// The next two are NoTimestamp again when a record is processed.
 
@@ -203,6 +205,9 @@ func (t *Task) advanceSource(in *Input) {
 	config := &t.worker.instance.config
 	in.clock.emptySince = moldau.NoTimestamp
 	in.clock.advancedTo = moldau.NoTimestamp
+	if in.Time < in.clock.endedAt {
+		t.logRecordBehindEnd(in)
+	}
 	if in.movesTime() {
 		in.clock.current.advance(in.ownTime, in.watermark, t.worker.now)
 	}
@@ -287,6 +292,7 @@ const (
 	jumpStartEntry      = partitionEntryPrefix + "js" // the lowest timestamp in a series of unconfirmed jumps
 	jumpRecordsEntry    = partitionEntryPrefix + "jn" // the length of that series
 	activeAtEntry       = partitionEntryPrefix + "a"
+	endedAtEntry        = partitionEntryPrefix + "x" // only while it is after the partition time
 	emptySinceEntry     = partitionEntryPrefix + "q"
 	advancedToEntry     = partitionEntryPrefix + "w"
 	producerEntryPrefix = partitionEntryPrefix + "@" // followed by the producer's name
@@ -301,6 +307,9 @@ func (p *inputPartition) addClockEntries(to entries) {
 	}
 	to.setIfKnown(emptySinceEntry, p.clock.emptySince)
 	to.setIfKnown(advancedToEntry, p.clock.advancedTo)
+	if p.clock.endedAt > p.time {
+		to[endedAtEntry] = p.clock.endedAt
+	}
 	if omitted := p.clock.omittedWriters(); omitted > 0 {
 		to[omittedWritersEntry] = moldau.Timestamp(omitted)
 	}
@@ -334,6 +343,7 @@ func (t *Task) restoreClock(p *inputPartition, from entries) {
 	now := t.worker.now
 	p.clock.config = &t.worker.instance.config
 	p.clock.activeAt = from.get(activeAtEntry)
+	p.clock.endedAt = from.get(endedAtEntry)
 	p.clock.emptySince = from.get(emptySinceEntry)
 	p.clock.advancedTo = from.get(advancedToEntry)
 	// Only a repartition topic has a Sink.
