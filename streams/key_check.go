@@ -196,7 +196,7 @@ func (g *keyGroup) sourceOf(t *taskrunner.Task, topic string) (found *node) {
 // storedTopic returns the topic to which the keys of c.store are attributed, or nil. If they came
 // from several, that is the store's changelog.
 func (c *keyChecker) storedTopic(changelog string) *checkedTopic {
-	if slices.ContainsFunc(c.storeSources, func(n *node) bool { return n.sourceSettings.skipKeyCheck }) {
+	if hasUncheckedSource(c.storeSources) {
 		return nil
 	}
 	// Build has chosen the store because one of these sources has its key type.

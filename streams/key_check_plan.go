@@ -87,7 +87,6 @@ func (n *node) upstream() []*node {
 // their keys.
 func planKeyChecks(nodes []*node) {
 	sources := filterNodes(nodes, func(n *node) bool { return n.kind == sourceNode })
-	groupOf := make(map[*node]*keyGroup)
 	meets := func(n *node) bool {
 		keepsStateByKey := n.isKeyed() && len(n.stores) > 0
 		return n.sourceSettings != nil || len(n.joinedWith) > 0 || keepsStateByKey
@@ -96,7 +95,7 @@ func planKeyChecks(nodes []*node) {
 	for _, indexes := range groupSources(nodes, meets) {
 		g := &keyGroup{}
 		for _, at := range indexes {
-			groupOf[sources[at]] = g
+			sources[at].sourceSettings.group = g
 			if sources[at].isPlacedByKey() {
 				g.sources = append(g.sources, sources[at])
 			}
@@ -108,7 +107,7 @@ func planKeyChecks(nodes []*node) {
 	}
 	owned := storesByOwner(nodes)
 	for _, n := range nodes {
-		addKeyChecks(n, owned[n], groupOf)
+		addKeyChecks(n, owned[n])
 	}
 }
 
@@ -165,7 +164,7 @@ func (g *keyGroup) chooseEncodings() {
 }
 
 // addKeyChecks adds the checks on which the results of n, and queries of its stores, depend.
-func addKeyChecks(n *node, stores []*storeSpec, groupOf map[*node]*keyGroup) {
+func addKeyChecks(n *node, stores []*storeSpec) {
 	if !n.isKeyed() && !n.isUserProcessor {
 		return
 	}
@@ -187,7 +186,7 @@ func addKeyChecks(n *node, stores []*storeSpec, groupOf map[*node]*keyGroup) {
 			continue
 		}
 		if site.keyCheck == nil {
-			site.keyCheck = &keyCheck{group: groupOf[source]}
+			site.keyCheck = &keyCheck{group: source.sourceSettings.group}
 		}
 		c := site.keyCheck
 		isJoin := len(n.joinedWith) > 0

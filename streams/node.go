@@ -48,8 +48,10 @@ type node struct {
 	storesMappedRows bool // it is a Filter or MapTable whose own store keeps the previous row after a skip
 
 	// Its keys.
-	rekeyed  bool      // the keys that it emits may not be those by which its input was partitioned
-	keyCheck *keyCheck // verifies the partitions of the keys that it emits; may be nil
+	rekeyed          bool      // an operator by key repartitions its output
+	displacesKeys    bool      // it changes the keys, or reads a topic that is partitioned by something else
+	keyCheck         *keyCheck // verifies the partitions of the keys that it emits; may be nil
+	skipsLookupCheck bool      // it is a processor with SkipKeyCheck
 
 	// Its use of event time. The durations are in milliseconds.
 	windowGrace            *moldau.Timestamp // from the end of its windows until they close; nil without windows

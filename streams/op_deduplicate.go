@@ -49,6 +49,7 @@ func Deduplicate[K, V, I any](
 	// The topic is partitioned by ID, so a later operator by key needs another repartition. The
 	// router below chooses the partition of each record.
 	s.repartitionRequired = true
+	s.out.node.displacesKeys = true
 	b.sinkOf(s.out.node).openRouter = func(*taskrunner.Task) router[K, V] {
 		// Binding tells a serde what its bytes are for. A schema registry serde then omits its
 		// schema ID, which must not affect the hash.

@@ -43,7 +43,7 @@ func MapValuesWithKey[K, V, W any](s Stream[K, V], f func(K, V) W, opts ...Optio
 func Map[K, V, L, W any](s Stream[K, V], f func(K, V) (L, W), opts ...Option) Stream[L, W] {
 	f = isolatePair(f)
 	n := s.b.addNode(processorNode, "KSTREAM-MAP-", parseOptions(opts))
-	to := newStream[L, W](s.b, n, nil /* keys */, nil /* values */, true /* repartitionRequired */)
+	to := newRekeyedStream[L, W](s.b, n, nil /* values */)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		next, out := to.out.open(t), new(Record[L, W])
 		dropped := t.DropCounters(n.name)
@@ -67,7 +67,7 @@ func FlatMap[K, V, L, W any](s Stream[K, V], f func(K, V) iter.Seq2[L, W], opts 
 	copyKey := copier[L]()
 	copyValue := copier[W]()
 	n := s.b.addNode(processorNode, "KSTREAM-FLATMAP-", parseOptions(opts))
-	to := newStream[L, W](s.b, n, nil /* keys */, nil /* values */, true /* repartitionRequired */)
+	to := newRekeyedStream[L, W](s.b, n, nil /* values */)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		next, out := to.out.open(t), new(Record[L, W])
 		yield := func(k L, v W) bool {
@@ -125,7 +125,7 @@ func FlatMapValuesWithKey[K, V, W any](s Stream[K, V], f func(K, V) iter.Seq[W],
 func SelectKey[K, V, L any](s Stream[K, V], f func(K, V) L, opts ...Option) Stream[L, V] {
 	f = isolate2(f)
 	n := s.b.addNode(processorNode, "KSTREAM-KEY-SELECT-", parseOptions(opts))
-	to := newStream[L, V](s.b, n, nil /* keys */, s.values, true /* repartitionRequired */)
+	to := newRekeyedStream[L](s.b, n, s.values)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		next, out := to.out.open(t), new(Record[L, V])
 		dropped := t.DropCounters(n.name)
@@ -146,7 +146,7 @@ func SelectKey[K, V, L any](s Stream[K, V], f func(K, V) L, opts ...Option) Stre
 func MapKeys[K, V, L any](s Stream[K, V], f func(K) L, opts ...Option) Stream[L, V] {
 	f = isolate1(f)
 	n := s.b.addNode(processorNode, "KSTREAM-KEY-SELECT-", parseOptions(opts))
-	to := newStream[L, V](s.b, n, nil /* keys */, s.values, true /* repartitionRequired */)
+	to := newRekeyedStream[L](s.b, n, s.values)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		next, out := to.out.open(t), new(Record[L, V])
 		return func(r *Record[K, V]) {

@@ -156,7 +156,7 @@ func Process[K, V, L, W any](
 	s Stream[K, V], supplier func() Processor[K, V, L, W], opts ...ProcessOption,
 ) Stream[L, W] {
 	n, connectStores := addProcessorNode(s, "KSTREAM-PROCESSOR-", opts)
-	to := newStream[L, W](s.b, n, nil /* keys */, nil /* values */, true /* repartitionRequired */)
+	to := newRekeyedStream[L, W](s.b, n, nil /* values */)
 	s.addOrderSensitiveChild(n, n.name, func(t *taskrunner.Task) func(*Record[K, V]) {
 		c := &ProcessorContext[L, W]{task: t, node: n, next: to.out.open(t), copyRecord: recordCopier[L, W]()}
 		p := initProcessor(c, supplier)
@@ -219,6 +219,7 @@ func addProcessorNode[K, V any](s Stream[K, V], prefix string, opts []ProcessOpt
 	o := parseOptions(opts)
 	n := s.b.addNode(processorNode, prefix, o)
 	n.isUserProcessor = true
+	n.skipsLookupCheck = o.skipKeyCheck
 	return n, func() {
 		for _, used := range o.stores {
 			used.connectTo(s.b, n)

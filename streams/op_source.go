@@ -15,6 +15,7 @@ import (
 type sourceSettings struct {
 	keys         boxedSerde   // the key serde, for values of type any
 	encoding     *keyEncoding // says which bytes of a key are hashed; nil if keys do not choose the partition
+	group        *keyGroup    // the sources whose records meet its own by key
 	skipKeyCheck bool         // do not verify that keys are in the partitions that they map to
 	latest       bool         // without a committed offset, it starts at the end of the topic
 	extractTime  any          // a timestampExtractor, or nil

@@ -162,6 +162,9 @@ func (v *TableView[K, V]) GetAsOf(key K, at time.Time) (_ Version[V], ok bool, e
 	if found.expired {
 		v.countLateRead(timestamp(at))
 	}
+	if err == nil && !found.value.ok {
+		err = v.checkAbsent(key)
+	}
 	return found.export(v.copyValue), found.value.ok, err
 }
 

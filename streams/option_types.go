@@ -191,7 +191,7 @@ type SuppressWindowsOption interface {
 	forSuppressWindows()
 }
 
-// ProcessOption is an option of Process and ProcessValues: [Named] or [WithStores].
+// ProcessOption is an option of Process and ProcessValues: [Named], [WithStores] or [SkipKeyCheck].
 type ProcessOption interface {
 	optionSetter
 	forProcess()

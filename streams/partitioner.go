@@ -98,9 +98,12 @@ func HashPartitioner(h Hash) interface {
 // results that depend on such a key are wrong without notice. It suits joined input topics that share
 // a partitioner which cannot be declared, and merged topics that have no key in common. Those may then
 // also differ in their partition counts. docs/develop/streams/tables.md describes the check.
+//
+// A processor with this option may look up keys of other partitions in a Table, where they are absent.
 func SkipKeyCheck() interface {
 	SourceOption
 	TableSourceOption
+	ProcessOption
 } {
 	return optionFunc(func(o *options) { o.skipKeyCheck = true })
 }

@@ -29,17 +29,20 @@ type TableView[K, V any] struct {
 	// refresh runs before each read. For a Table, it sets the time by which rows count as expired.
 	// For a GlobalTable, it evicts the cached rows that have changed.
 	refresh   func()
+	check     *lookupCheck // nil if the keys of lookups are not checked
 	copyKey   func(K) K
 	copyValue func(V) V
 }
 
 // Open returns the view for the processor's task, including uncommitted updates. It contains only
-// the keys of the task's partitions; if the processor's stream was rekeyed, call Repartition on it
-// first.
+// the keys of the task's partitions. If the processor's stream was rekeyed or has passed Deduplicate,
+// call Repartition on it first. A lookup of another partition's key stops the application; see
+// SkipKeyCheck.
 func (t Table[K, V]) Open(c AnyContext) *TableView[K, V] {
 	// resolve fails the task if the table was not connected with WithStores. A derived table reads
 	// the stores of its parents. WithStores connects all of them, so only the first is checked.
-	task, _, ok := t.backingStores()[0].resolve(c)
+	store := t.backingStores()[0]
+	task, processor, ok := store.resolve(c)
 	if !ok {
 		return nil
 	}
@@ -47,6 +50,7 @@ func (t Table[K, V]) Open(c AnyContext) *TableView[K, V] {
 	v := &TableView[K, V]{
 		reader:    t.openReader(task),
 		refresh:   func() { *readTime = c.readTime() },
+		check:     openLookupCheck(task, processor, t.out.node, store.name),
 		copyKey:   copier[K](),
 		copyValue: copier[V](),
 	}
@@ -80,7 +84,18 @@ func (t GlobalTable[K, V]) connectTo(*Builder, *node) {} // every task can alrea
 func (v *TableView[K, V]) Get(key K) (value V, ok bool, err error) {
 	v.refresh()
 	found, _, err := v.reader.get(v.copyKey(key), currentValue)
+	if err == nil && !found.ok {
+		err = v.checkAbsent(key)
+	}
 	return v.copyValue(found.value), found.ok, err
+}
+
+// checkAbsent returns an error if nothing was found for key because it belongs to another task.
+func (v *TableView[K, V]) checkAbsent(key K) error {
+	if v.check == nil {
+		return nil
+	}
+	return v.check.checkAbsent(key)
 }
 
 // All iterates over the rows, like KeyValueHandle.All.
@@ -119,7 +134,19 @@ func FetchWindows[K, V any](
 ) iter.Seq2[KeyValue[Windowed[K], V], error] {
 	rows := isolateRows(func(yield func(KeyValue[Windowed[K], V], error) bool) {
 		v.refresh()
-		fetchFromReader(v.reader, v.copyKey(Windowed[K]{Key: key}), timestamp(from), timestamp(to), yield)
+		windowed := v.copyKey(Windowed[K]{Key: key})
+		isAbsent := true
+		yieldFound := func(row KeyValue[Windowed[K], V], err error) bool {
+			isAbsent = false
+			return yield(row, err)
+		}
+		fetchFromReader(v.reader, windowed, timestamp(from), timestamp(to), yieldFound)
+		if !isAbsent {
+			return
+		}
+		if err := v.checkAbsent(windowed); err != nil {
+			yield(KeyValue[Windowed[K], V]{}, err)
+		}
 	})
 	return inScanOrder(rows, opts) // reversed if opts has Reverse
 }

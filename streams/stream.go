@@ -39,6 +39,12 @@ func newStream[K, V any](
 	}
 }
 
+// newRekeyedStream returns the output stream of a node that changes the keys.
+func newRekeyedStream[K, V any](b *Builder, n *node, values serde.Serde[V]) Stream[K, V] {
+	n.displacesKeys = true
+	return newStream[K, V](b, n, nil /* keys */, values, true /* repartitionRequired */)
+}
+
 // requireSerde is like serdeOrDefault, but records a build error if there is no serde. role is
 // "keys" or "values".
 func requireSerde[T any](b *Builder, s serde.Serde[T], role string) serde.Serde[T] {

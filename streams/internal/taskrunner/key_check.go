@@ -32,6 +32,23 @@ func (t *Task) InputPartitions(topic string) int32 {
 	return n
 }
 
+// SourcePartitionCount is like Instance.SourcePartitionCount.
+func (t *Task) SourcePartitionCount(s Source) int32 { return t.worker.instance.SourcePartitionCount(s) }
+
+// SourcePartitionCount returns the largest partition count of the topics that s reads, or 0 if none
+// is known. The topics of a pattern have the same count if their sub-topology has a store.
+func (i *Instance) SourcePartitionCount(s Source) int32 {
+	return i.largestPartitionCount(&Subtopology{Sources: []Source{s}}, true /* ignoreUnknown */)
+}
+
+// InputKey returns the serialized key of the current input record, or nil if there is no such record.
+func (t *Task) InputKey() []byte {
+	if t.In == nil {
+		return nil
+	}
+	return t.In.raw.Key
+}
+
 // Stop ends the task without a commit, and the application with err. Config.OnFailure is not
 // called.
 func (t *Task) Stop(err error) {
