@@ -36,8 +36,9 @@ type queryOptions struct {
 // or has lost contact with the group (KIP-535). The results are committed, but may be out of date.
 func AllowStale() QueryOption { return QueryOption{func(o *queryOptions) { o.allowStale = true }} }
 
-// InPartition reads only one partition of the store. A lookup by key needs it if a processor stores
-// entries under other keys than those of its input records.
+// InPartition reads only one partition of the store. A lookup by key needs it, and fails without it,
+// if the key does not determine the partition. That is so if a processor's input was rekeyed, if the
+// processor stores other keys than those of its input, or if the store's inputs are not co-partitioned.
 func InPartition(partition int32) QueryOption {
 	return QueryOption{func(o *queryOptions) { o.partition = Some(partition) }}
 }

@@ -1,13 +1,13 @@
 package streams
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"iter"
 	"maps"
 	"math"
-	"reflect"
 	"slices"
 
 	"github.com/moldau/moldau"
@@ -118,7 +118,7 @@ type storeQuery struct {
 	app      *App
 	spec     *storeSpec
 	versions serde.Serde[Opt[any]] // of the history; nil unless the store is versioned
-	source   *node                 // the source topic that the store is partitioned like; nil if unknown
+	sources  []*node               // those whose keys the store has; nil if its keys may be in any partition
 	global   bool                  // the store belongs to a GlobalTable
 }
 
@@ -137,33 +137,13 @@ func (f *queryFormat) bind(app *App, spec *storeSpec, o queryOptions) *storeQuer
 	if spec.history != nil {
 		q.versions = optSerde{f.values.bind(contextOf(spec.history, false /* key */))}
 	}
-	owner := app.topology.nodes[slices.IndexFunc(app.topology.nodes, func(n *node) bool {
-		return slices.Contains(n.stores, spec)
-	})]
-	q.global = owner.global
-	q.source = findKeySource(owner, f.keys.valueType())
-	return q
-}
-
-// findKeySource returns the nearest source upstream of n with the given key type, or nil. It also
-// looks behind joins, because the result of a foreign-key join has the keys of the joined table.
-func findKeySource(n *node, keyType reflect.Type) *node {
-	upstream := []*node{n}
-	for i := 0; i < len(upstream); i++ {
-		// isPlacedByKey is true for a source whose partitions are chosen by key. That excludes
-		// internal topics whose records are sent back to the task that caused them.
-		if n := upstream[i]; n.isPlacedByKey() && n.sourceSettings.keys.valueType() == keyType {
-			return n
-		}
-		// A detour is a topic that Build adds to return records to their own task. It keeps their
-		// partitions, so the search continues before it.
-		for _, from := range slices.Concat(upstream[i].parentsWithoutDetours(), upstream[i].joinedWith) {
-			if !slices.Contains(upstream, from) {
-				upstream = append(upstream, from)
-			}
+	for _, n := range app.topology.nodes {
+		if sources, isWriter := n.querySources[spec]; isWriter {
+			q.global = n.global
+			q.sources = sources
 		}
 	}
-	return nil
+	return q
 }
 
 // storeRequest selects rows of a store. Absent fields select everything.
@@ -190,41 +170,59 @@ func (q *storeQuery) partitionOf(i *taskrunner.Instance, key any) (int32, error)
 		return q.partition.value, q.checkPartition(i)
 	case q.global:
 		return 0, nil
-	case q.source == nil:
-		// Without a topic, PartitionCount returns the count of the store.
-		n, err := i.PartitionCount(q.spec.name, "" /* topic */)
-		if err == nil && n > 1 {
-			err = fmt.Errorf("%w: the keys of store %s are not those of an input topic, "+
-				"so the query must name the partition", storequery.ErrInvalid, q.spec.name)
-		}
+	}
+	n, err := q.keyPartitionCount(i)
+	if err != nil || n == 1 {
 		return 0, err
 	}
-	topic := taskrunner.TopicName(q.app.config.ApplicationID, q.source.topic, q.source.hasInternalTopic)
-	n, err := i.PartitionCount(q.spec.name, topic)
-	if err != nil {
-		return 0, err
-	}
-	if n == 1 {
-		return 0, nil
-	}
+	source := q.sources[0]
 	// A task leaves an error in this instance-wide map if it finds a key of the store in another
 	// partition than the computed one. A lookup could then miss its key.
 	if err, ok := i.Shared().Load(misplacedStore{q.spec.name}); ok {
 		return 0, fmt.Errorf("look up a key in store %s: %w", q.spec.name, err.(error))
 	}
-	partition, err := newKeyLocator[any](q.source, q.app.config.ApplicationID, i.Shared()).partitionOf(key, n)
+	partition, err := newKeyLocator[any](source, q.app.config.ApplicationID, i.Shared()).partitionOf(key, n)
 	if errors.Is(err, serde.ErrUnknownEncoding) || errors.Is(err, serde.ErrTemporary) {
 		err = fmt.Errorf("%w: %w", ErrStoreUnavailable, err) // the producers may not have started yet
 	}
 	if err != nil {
+		topic := taskrunner.TopicName(q.app.config.ApplicationID, source.topic, source.hasInternalTopic)
 		return 0, fmt.Errorf("compute the key's partition in topic %s: %w", topic, err)
 	}
 	return partition, nil
 }
 
+// keyPartitionCount returns the number of partitions over which the store's keys are spread. It returns
+// an error unless all sources would place a key in the same one.
+func (q *storeQuery) keyPartitionCount(i *taskrunner.Instance) (int32, error) {
+	tasks, err := i.PartitionCount(q.spec.name)
+	if err != nil || tasks == 1 {
+		return tasks, err
+	}
+	refuse := func(cause string) error {
+		return fmt.Errorf("%w: the keys of store %s %s, so the query must name the partition",
+			storequery.ErrInvalid, q.spec.name, cause)
+	}
+	if len(q.sources) == 0 {
+		return 0, refuse("are not those by which an input topic is partitioned")
+	}
+	countOf := func(source *node) int32 {
+		return cmp.Or(i.SourcePartitionCount(source.asRunnerSource()), tasks) // a pattern may have lost its topics
+	}
+	first := q.sources[0]
+	n := countOf(first)
+	for _, other := range q.sources[1:] {
+		if countOf(other) != n || !other.partitioner.equal(first.partitioner) {
+			return 0, refuse(fmt.Sprintf("come from topics %s and %s, which are not co-partitioned",
+				first.topic, other.topic))
+		}
+	}
+	return n, nil
+}
+
 // checkPartition validates the InPartition option.
 func (q *storeQuery) checkPartition(i *taskrunner.Instance) error {
-	n, err := i.PartitionCount(q.spec.name, "" /* topic */)
+	n, err := i.PartitionCount(q.spec.name)
 	if p := q.partition.value; err == nil && (p < 0 || p >= n) {
 		return fmt.Errorf("%w: store %s has %d partitions, so there is no partition %d",
 			storequery.ErrInvalid, q.spec.name, n, p)

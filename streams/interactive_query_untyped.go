@@ -78,13 +78,12 @@ type untypedQuery struct {
 
 func (q *untypedQuery) Partitions() ([]int32, error) {
 	// ok is set if the request has a key or names a partition, and only then can there be an error.
-	// Otherwise it reads all partitions of the store, which PartitionCount counts if it gets no
-	// topic.
+	// Otherwise it reads all partitions of the store.
 	partitions, ok, err := q.store.partitionsFor(q.instance, q.request)
 	if ok {
 		return partitions, err
 	}
-	n, err := q.instance.PartitionCount(q.store.spec.name, "" /* topic */)
+	n, err := q.instance.PartitionCount(q.store.spec.name)
 	for partition := range n {
 		partitions = append(partitions, partition)
 	}

@@ -164,13 +164,13 @@ func (c *keyChecker) topic(name string) *checkedTopic {
 	if topic := c.topics[name]; topic != nil {
 		return topic
 	}
-	return c.addTopic(name, c.group.sourceOf(c.task, name))
+	return c.addTopic(name, c.task.InputPartitions(name), c.group.sourceOf(c.task, name))
 }
 
-func (c *keyChecker) addTopic(name string, source *node) *checkedTopic {
+func (c *keyChecker) addTopic(name string, partitions int32, source *node) *checkedTopic {
 	topic := &checkedTopic{
 		TopicPartition: moldau.TopicPartition{Topic: name, Partition: c.task.ID.Partition},
-		Partitions:     c.task.InputPartitions(name),
+		Partitions:     partitions,
 	}
 	c.topics[name] = topic
 	canBeMisplaced := topic.Partitions > 1
@@ -210,27 +210,35 @@ func (c *keyChecker) storedTopic(changelog string) *checkedTopic {
 	case c.topics[changelog] != nil:
 		return c.topics[changelog]
 	}
-	return c.addTopic(changelog, source)
+	// The changelog has more partitions than the source if the task also reads a wider topic.
+	return c.addTopic(changelog, c.task.SourcePartitionCount(source.asRunnerSource()), source)
 }
 
 // checkStoredKeys checks the first keys of c.store.
 func (c *keyChecker) checkStoredKeys() error {
-	store := c.task.Store(c.store.name)
-	topic := c.storedTopic(store.ChangelogTopic())
+	topic := c.storedTopic(c.task.Store(c.store.name).ChangelogTopic())
 	if topic == nil || topic.source == nil {
 		return nil
 	}
-	keys := c.storeKeys.bind(serde.Context{Topic: store.ChangelogTopic(), Key: true, Usage: serde.Store})
 	locator := openKeyLocator[any](c.task, topic.source)
+	return sampleStoredKeys(c.task, c.store, c.storeKeys, func(key any) error {
+		return checkKey(c, topic, locator, key, storedKey)
+	})
+}
+
+// sampleStoredKeys calls check for the first keys of s, without their windows.
+func sampleStoredKeys(t *taskrunner.Task, s *storeSpec, keys boxedSerde, check func(key any) error) error {
+	store := t.Store(s.name)
+	keys = keys.bind(serde.Context{Topic: store.ChangelogTopic(), Key: true, Usage: serde.Store})
 	n := 0
 	return store.Each(nil /* low */, nil /* high */, func(stored, _ []byte, _ moldau.Timestamp) (bool, error) {
-		key, err := keys.Decode(stored[:len(stored)-c.store.timeSuffixSize])
+		key, err := keys.Decode(stored[:len(stored)-s.timeSuffixSize])
 		if err != nil {
 			return false, nil // the operator that reads the entry reports that
 		}
-		err = checkKey(c, topic, locator, key, storedKey)
+		err = check(key)
 		n++
-		return n < checkedStoredKeys && !c.task.Stopped(), err
+		return n < checkedStoredKeys && !t.Stopped(), err
 	})
 }
 

@@ -104,10 +104,42 @@ func planKeyChecks(nodes []*node) {
 	}
 	for _, n := range nodes {
 		n.keyCheck = nil
+		n.querySources = make(map[*storeSpec][]*node)
 	}
 	owned := storesByOwner(nodes)
 	for _, n := range nodes {
 		addKeyChecks(n, owned[n])
+		for _, s := range owned[n] {
+			planQueryRouting(s, n, nodes)
+		}
+	}
+}
+
+// planQueryRouting sets querySources in the nodes that write s.
+func planQueryRouting(s *storeSpec, owner *node, nodes []*node) {
+	if s.query == nil {
+		return
+	}
+	keyType := s.query.keys.valueType()
+	hasOtherKeys := func(source *node) bool { return source.sourceSettings.keys.valueType() != keyType }
+	writers := []*node{owner}
+	var sources []*node
+	if owner.isUserProcessor {
+		writers = filterNodes(nodes, func(n *node) bool { return slices.Contains(n.stores, s) })
+		var inputs []*node
+		for _, n := range writers {
+			inputs = append(inputs, n.parentsWithoutDetours()...)
+		}
+		sources = keySources(inputs...)
+		if slices.ContainsFunc(sources, hasOtherKeys) {
+			sources = nil
+		}
+	} else {
+		// The keys of a table's sources can differ only by windows, which do not affect the partition.
+		sources = slices.DeleteFunc(keySources(owner), hasOtherKeys)
+	}
+	for _, n := range writers {
+		n.querySources[s] = sources
 	}
 }
 

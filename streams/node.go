@@ -52,6 +52,9 @@ type node struct {
 	displacesKeys    bool      // it changes the keys, or reads a topic that is partitioned by something else
 	keyCheck         *keyCheck // verifies the partitions of the keys that it emits; may be nil
 	skipsLookupCheck bool      // it is a processor with SkipKeyCheck
+	// querySources has the queryable stores that it writes, each with the sources of its keys. Those
+	// are nil if the keys may be in any partition.
+	querySources map[*storeSpec][]*node
 
 	// Its use of event time. The durations are in milliseconds.
 	windowGrace            *moldau.Timestamp // from the end of its windows until they close; nil without windows

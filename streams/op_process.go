@@ -238,6 +238,9 @@ func initProcessor[P, K, V any](c *ProcessorContext[K, V], supplier func() P) (p
 		for _, open := range c.node.onOpen {
 			open(c.task)
 		}
+		if err := checkStoresOfProcessor(c.task, c.node); err != nil {
+			return err
+		}
 		p = supplier()
 		if err := errors.Join(checkMethod[initializer[K, V]](p), checkMethod[io.Closer](p)); err != nil {
 			return err

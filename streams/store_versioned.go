@@ -51,6 +51,7 @@ func (s VersionedStore[K, V]) Open(c AnyContext) *VersionedHandle[K, V] {
 		context:   c,
 		retention: s.spec.retention,
 		cache:     openVersionCache(t, n, s.spec, s.keys, s.values),
+		check:     openWriteCheck(t, n, s.spec.latest),
 		copyKey:   copier[K](),
 		copyValue: copier[V](),
 	}
@@ -71,6 +72,7 @@ type VersionedHandle[K, V any] struct {
 	context   AnyContext
 	retention moldau.Timestamp
 	cache     *versionCache[K, V]
+	check     *writeCheck // may be nil
 	copyKey   func(K) K
 	copyValue func(V) V
 }
@@ -113,6 +115,9 @@ func (h *VersionedHandle[K, V]) put(key K, value Opt[V], ts moldau.Timestamp) (o
 	row, err := h.cache.latest.find(h.copyKey(key))
 	if err != nil {
 		return false, err
+	}
+	if value.ok && !row.present {
+		checkWrittenKey(h.check, key)
 	}
 	isLatest, err := h.cache.updateHistory(row, value, ts)
 	if isLatest {

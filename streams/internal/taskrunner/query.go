@@ -180,16 +180,11 @@ func (i *Instance) LocalPartitions(store string) (partitions []int32, err error)
 	return partitions, nil
 }
 
-// PartitionCount returns the number of partitions of topic, an input of the store's tasks. The name
-// of an internal topic must include the application ID. If topic is empty or unknown, the result is
-// the number of partitions of the store. A global table has one partition.
-func (i *Instance) PartitionCount(store, topic string) (int32, error) {
+// PartitionCount returns the number of partitions of a store. A global table has one partition.
+func (i *Instance) PartitionCount(store string) (int32, error) {
 	_, sub := i.plan.findStore(store)
 	if sub < 0 {
 		return 1, nil
-	}
-	if n, ok := i.cachedPartitionCount(topic); ok {
-		return n, nil
 	}
 	// A store has one partition per task. The count is 0 while that of an input is unknown.
 	tasks := i.taskCount(&i.plan.Subs[sub])
