@@ -84,7 +84,10 @@ func runLookups(t *testing.T, b *streams.Builder, partitionOf func(string) int) 
 		r.put("in", partitionOf(key), minute(1), key)
 	}
 	r.start(1, build(t, b).Plan(), config)
-	r.handleFailures(skipAll)
+	r.handleFailures(func(f taskrunner.Failure) taskrunner.FailureAction {
+		t.Errorf("OnFailure was called with %v", f.Err)
+		return skipAll(f)
+	})
 	i := r.instances[0]
 	i.restartBounded(false /* keepOpen */)
 	for err == nil && !i.runner.HasReachedEnd() {

@@ -154,6 +154,9 @@ func (t *Task) handleFailure(in *Input) error {
 	if t.failure.err == nil {
 		return nil
 	}
+	if t.fatal != nil { // the task ends anyway, so the record can be neither skipped nor retried
+		return t.fatal
+	}
 	f := t.newFailure(t.failure.node, in)
 	action := FailureAction{}
 	// An operator that has retried its call in place has already asked the failure handler.
