@@ -1,6 +1,10 @@
 package streams
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/moldau/moldau/internal/proto/ident"
+)
 
 // A task processes its sources in timestamp order. If source A writes a repartition topic that
 // source B of the same task reads, each record of A waits until B has delivered the results of the
@@ -17,7 +21,17 @@ import "slices"
 
 // addDetours adds detours to each sub-topology that then no longer takes turns.
 func (b *Builder) addDetours() {
-	needed := b.findUsefulDetours()
+	// An application cannot start if it loses a detour that has records. Earlier versions of the
+	// library had only the basic kind, so the others must not take the place of those.
+	b.addDetoursAmong((*detour).isBasic)
+	b.addDetoursAmong(func(*detour) bool { return true })
+}
+
+func (d *detour) isBasic() bool { return !d.usesExactSerde }
+
+// addDetoursAmong is addDetours for the offered detours that are allowed.
+func (b *Builder) addDetoursAmong(isAllowed func(*detour) bool) {
+	needed := b.findUsefulDetours(isAllowed)
 	if len(needed) == 0 {
 		return
 	}
@@ -37,7 +51,7 @@ func (b *Builder) addDetours() {
 
 // findUsefulDetours returns detours of which none can be omitted without more sources taking turns. It
 // starts with all that the sub-topologies with turns offer, and omits the upstream ones first.
-func (b *Builder) findUsefulDetours() []*detour {
+func (b *Builder) findUsefulDetours(isAllowed func(*detour) bool) []*detour {
 	var useful []*detour
 	g := newWaitGraph(splitSubtopologies(b.nodes))
 	takingTurns := filterNodes(g.sources, g.takesTurns)
@@ -47,7 +61,10 @@ func (b *Builder) findUsefulDetours() []*detour {
 		}
 	}
 	useful = slices.DeleteFunc(useful, func(d *detour) bool {
-		return g.separatesUpdatesFromLookup(d) || !d.serdesPreserveRecords()
+		if g.separatesUpdatesFromLookup(d) || !d.chooseSerdes() {
+			return true
+		}
+		return !isAllowed(d) || ident.CheckTopicName(d.topic()) != nil // the name may be too long
 	})
 	for hasOmitted := len(useful) > 0; hasOmitted; {
 		hasOmitted = false

@@ -3,7 +3,6 @@ package streams
 import (
 	"slices"
 
-	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
@@ -19,9 +18,10 @@ import (
 type detour struct {
 	name     string // starts the names of its nodes and its topic
 	from, to *node  // the edge of the graph that it replaces
-	// serdesPreserveRecords reports whether the serdes can carry the records unchanged. It may call
-	// them.
-	serdesPreserveRecords func() bool
+	// chooseSerdes reports whether there are serdes that can carry the records unchanged, and sets
+	// usesExactSerde. It may call the serdes of the stream.
+	chooseSerdes   func() bool
+	usesExactSerde bool
 	// route makes the records of the edge pass sink and source. The edge must have been cut.
 	route func(sink, source *node)
 }
@@ -35,28 +35,24 @@ func (s Stream[K, V]) addOrderSensitiveChild(
 	s.detourOfLastChild().offerToBuild(n, detourName)
 }
 
-// detourOfLastChild returns a detour for the handler that was last added to s. It returns nil if the
-// records of s cannot be written to a topic.
+// detourOfLastChild returns a detour for the handler that was last added to s.
 func (s Stream[K, V]) detourOfLastChild() *detour {
 	b := s.b
 	out := s.out
-	keys := serdeOrDefault(b, s.keys)
-	values := serdeOrDefault(b, s.values)
-	if keys == nil || values == nil {
-		return nil
-	}
+	chooseKeys := detourSerdeChooser(b, s.keys)
+	chooseValues := detourSerdeChooser(b, s.values)
 	child := len(out.children) - 1
 	d := &detour{from: out.node}
-	// Without a declared serde, Builder.UseJSON may supply JSON. A type that encodes itself can
-	// lose data that way, as time.Time loses its location. That is accepted only if the user has
-	// chosen the serde.
-	isKeySerdeDeclared := s.keys != nil
-	isValueSerdeDeclared := s.values != nil
-	d.serdesPreserveRecords = func() bool {
-		return survivesRoundTrip(keys, isKeySerdeDeclared) && survivesRoundTrip(values, isValueSerdeDeclared)
+	var keys serde.Serde[K]
+	var values serde.Serde[V]
+	d.chooseSerdes = func() bool {
+		keys = chooseKeys()
+		values = chooseValues()
+		d.usesExactSerde = isExactSerde(keys) || isExactSerde(values)
+		return keys != nil && values != nil
 	}
 	d.route = func(sink, source *node) {
-		sink.topic = d.name + taskrunner.DetourTopicSuffix
+		sink.topic = d.topic()
 		connect(out.node, sink)
 		// The operator becomes a child of source. In its old place, a handler writes to the topic.
 		// Both share one instance of the operator per task.
@@ -71,6 +67,15 @@ func (s Stream[K, V]) detourOfLastChild() *detour {
 	return d
 }
 
+// topic returns the name of the topic of d. It changes with the kind of its serdes, so that an
+// instance refuses to start if records of the other kind are left.
+func (d *detour) topic() string {
+	if d.usesExactSerde {
+		return d.name + "-exact" + taskrunner.DetourTopicSuffix
+	}
+	return d.name + taskrunner.DetourTopicSuffix
+}
+
 // openDetourSink returns a handler that writes records to the detour of sink. It passes them to
 // operator instead if the task bypasses the detour, which it does with Config.ArrivalOrder.
 func openDetourSink[K, V any](
@@ -78,8 +83,8 @@ func openDetourSink[K, V any](
 ) func(*Record[K, V]) {
 	detour := t.NewDetourWriter(sink.topic)
 	w := newSinkWriter(t, sink.topic, true /* internal */, keys, values)
-	w.keys = roundTripCheckingSerde[K]{Serde: w.keys, part: "key"}
-	w.values = roundTripCheckingSerde[V]{Serde: w.values, part: "value"}
+	w.keys = checkRoundTrips(w.keys, "key")
+	w.values = checkRoundTrips(w.values, "value")
 	w.route = func(_ *Record[K, V], to *taskrunner.Topic, raw *record.Record) error { return detour.Send(to, raw) }
 	return func(r *Record[K, V]) {
 		if detour.IsBypassed() {
@@ -90,10 +95,9 @@ func openDetourSink[K, V any](
 	}
 }
 
-// offerToBuild lets Build put d before the node to. It does nothing if d is nil or name is too
-// long.
+// offerToBuild lets Build put d before the node to. It does nothing if d is nil.
 func (d *detour) offerToBuild(to *node, name string) {
-	if d == nil || ident.CheckTopicName(name+taskrunner.DetourTopicSuffix) != nil {
+	if d == nil {
 		return
 	}
 	d.name = name
@@ -126,7 +130,7 @@ func (d *detour) cutEdge(source *node) {
 func (d *detour) preview(firstIndex int) (added []*node, undo func()) {
 	// cutEdge replaces these slices instead of modifying them, so undo only needs to put them back.
 	children, parents := d.from.children, d.to.parents
-	topic := d.name + taskrunner.DetourTopicSuffix
+	topic := d.topic()
 	sink := &node{kind: sinkNode, index: firstIndex, topic: topic, hasInternalTopic: true}
 	returned := &node{kind: sourceNode, index: firstIndex + 1, topic: topic, sourceSettings: &sourceSettings{}}
 	d.cutEdge(returned)

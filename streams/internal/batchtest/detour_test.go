@@ -95,8 +95,8 @@ func TestTrueDependencyTakesTurns(t *testing.T) {
 	}
 }
 
-// opaque is a value without a default serde.
-type opaque struct{ value int64 }
+// opaque is a value that no detour can carry.
+type opaque struct{ value any }
 
 // ownSums is a loop that gets a detour only if the values have a serde. Its names do not depend on that.
 func ownSums(in loopInput, hasSerde bool) *generatedStream {
@@ -109,7 +109,8 @@ func ownSums(in loopInput, hasSerde bool) *generatedStream {
 		joined = streams.JoinTable(streams.MapValues(readers.Stream, func(v int64) int64 { return v }), sums, pair)
 	} else {
 		wrapped := streams.MapValues(readers.Stream, func(v int64) opaque { return opaque{v} })
-		joined = streams.JoinTable(wrapped, sums, func(v opaque, row int64) int64 { return pair(v.value, row) })
+		unwrap := func(v opaque, row int64) int64 { return pair(v.value.(int64), row) }
+		joined = streams.JoinTable(wrapped, sums, unwrap)
 	}
 	return derive(joined, batchLookup(readers.want, batchFold(updates.want, sum), false), "ownSums")
 }

@@ -175,6 +175,12 @@ func loopsOverOwnRecords() map[string]func(loopInput) *generatedStream {
 		"stream feeds its table": func(in loopInput) *generatedStream {
 			return in.lookUpOwnSums(in.stream(2, 3, 4, 5))
 		},
+		"values without a serde": func(in loopInput) *generatedStream {
+			return in.lookUpOwnSumsAsPayments(in.stream(2, 3, 4, 5), nil /* values */)
+		},
+		"values that JSON does not restore": func(in loopInput) *generatedStream {
+			return in.lookUpOwnSumsAsPayments(in.stream(2, 3, 4, 5), serde.JSON[payment]())
+		},
 		"cogroup by two keys": func(in loopInput) *generatedStream {
 			return lookUp(in.stream(7), in.cogroupByTwoKeys(in.stream(2, 3, 4, 5)))
 		},
