@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
 // A task processes its sources in timestamp order. If source A writes a repartition topic that
@@ -22,31 +23,60 @@ import (
 // addDetours adds detours to each sub-topology that then no longer takes turns.
 func (b *Builder) addDetours() {
 	// An application cannot start if it loses a detour that has records. Earlier versions of the
-	// library had only the basic kind, so the others must not take the place of those.
-	b.addDetoursAmong((*detour).isBasic)
-	b.addDetoursAmong(func(*detour) bool { return true })
+	// library had only basic detours with a topic each, so the others must not take their place.
+	b.addSuitableDetours(withSeparateTopics(b.findUsefulDetours((*detour).isBasic)))
+	b.addSuitableDetours(b.withSharedTopics(b.findUsefulDetours(func(*detour) bool { return true })))
 }
 
 func (d *detour) isBasic() bool { return !d.usesExactSerde }
 
-// addDetoursAmong is addDetours for the offered detours that are allowed.
-func (b *Builder) addDetoursAmong(isAllowed func(*detour) bool) {
-	needed := b.findUsefulDetours(isAllowed)
-	if len(needed) == 0 {
+// addSuitableDetours adds the groups of each sub-topology in which they end the turns, and keep the results.
+func (b *Builder) addSuitableDetours(groups []detourGroup) {
+	if len(groups) == 0 {
 		return
 	}
-	g, undo := b.previewDetours(needed)
+	g, undo := b.previewDetours(groups)
 	// A sub-topology gets none of its detours if any of its sources is unsuitable.
 	unsuitable := filterNodes(g.sources, func(source *node) bool {
-		return g.takesTurns(source) || g.mergesWithOwnOrigin(source) || g.cannotKeepOrder(source)
+		hasInvalidName := source.isDetour() && ident.CheckTopicName(source.topic) != nil
+		return hasInvalidName || g.takesTurns(source) || g.mergesWithOwnOrigin(source) || g.cannotKeepOrder(source)
 	})
-	needed = slices.DeleteFunc(needed, func(d *detour) bool {
-		return slices.ContainsFunc(unsuitable, func(source *node) bool { return g.subOf[source] == g.subOf[d.to] })
+	groups = slices.DeleteFunc(groups, func(detours detourGroup) bool {
+		sub := g.subOf[detours[0].to]
+		return slices.ContainsFunc(unsuitable, func(source *node) bool { return g.subOf[source] == sub })
 	})
 	undo()
-	for _, d := range needed {
-		d.add(b)
+	for _, detours := range groups {
+		detours.add(b)
 	}
+}
+
+func withSeparateTopics(detours []*detour) (groups []detourGroup) {
+	for _, d := range detours {
+		groups = append(groups, detourGroup{d})
+	}
+	return groups
+}
+
+// withSharedTopics puts the detours that get their records from the same sources into one group.
+func (b *Builder) withSharedTopics(detours []*detour) (groups []detourGroup) {
+	if len(detours) == 0 {
+		return nil
+	}
+	g, undo := b.previewDetours(withSeparateTopics(detours)) // a detour may be the source of another
+	defer undo()
+	feeders := func(d *detour) []*taskrunner.Flow { return g.sourceFlows(upstreamSourcesInTask(d.from)) }
+	for _, d := range detours {
+		at := slices.IndexFunc(groups, func(group detourGroup) bool {
+			return slices.Equal(feeders(group[0]), feeders(d))
+		})
+		if at < 0 {
+			groups = append(groups, detourGroup{d})
+		} else {
+			groups[at] = append(groups[at], d)
+		}
+	}
+	return groups
 }
 
 // findUsefulDetours returns detours of which none can be omitted without more sources taking turns. It
@@ -64,7 +94,7 @@ func (b *Builder) findUsefulDetours(isAllowed func(*detour) bool) []*detour {
 		if g.separatesUpdatesFromLookup(d) || !d.chooseSerdes() {
 			return true
 		}
-		return !isAllowed(d) || ident.CheckTopicName(d.topic()) != nil // the name may be too long
+		return !isAllowed(d) || ident.CheckTopicName(detourGroup{d}.topic()) != nil // the name may be too long
 	})
 	for hasOmitted := len(useful) > 0; hasOmitted; {
 		hasOmitted = false
@@ -91,18 +121,18 @@ func (g *flowGraph) separatesUpdatesFromLookup(d *detour) bool {
 }
 
 func (b *Builder) countSourcesTakingTurns(detours []*detour) int {
-	g, undo := b.previewDetours(detours)
+	g, undo := b.previewDetours(withSeparateTopics(detours))
 	defer undo()
 	return len(filterNodes(g.sources, g.takesTurns))
 }
 
 // previewDetours returns the graph that the topology would have with the detours. The edges of the nodes
 // stay changed until undo is called.
-func (b *Builder) previewDetours(detours []*detour) (_ *flowGraph, undo func()) {
+func (b *Builder) previewDetours(groups []detourGroup) (_ *flowGraph, undo func()) {
 	nodes := b.nodes
 	var undos []func()
-	for _, d := range detours {
-		added, undo := d.preview(len(nodes))
+	for _, detours := range groups {
+		added, undo := detours.preview(len(nodes))
 		nodes = slices.Concat(nodes, added)
 		undos = append(undos, undo)
 	}
@@ -117,11 +147,11 @@ func (b *Builder) previewDetours(detours []*detour) (_ *flowGraph, undo func()) 
 // from the same input partition. The task would merge them by timestamp, but without the detour they
 // have the order of their offsets, also if their timestamps are equal or decrease.
 func (g *flowGraph) mergesWithOwnOrigin(source *node) bool {
-	if source.detourFrom == nil {
+	if !source.isDetour() {
 		return false
 	}
 	beforeDetour := func(n *node) []*node {
-		if n.detourFrom == nil {
+		if !n.isDetour() {
 			return nil
 		}
 		return g.sourcesFeeding(n)
@@ -131,7 +161,7 @@ func (g *flowGraph) mergesWithOwnOrigin(source *node) bool {
 
 // cannotKeepOrder reports whether source is a detour that would change when records are processed.
 func (g *flowGraph) cannotKeepOrder(source *node) bool {
-	if source.detourFrom == nil {
+	if !source.isDetour() {
 		return false
 	}
 	// A record that a timer or a clock emits has no input record. Behind a detour it would be an
@@ -141,7 +171,7 @@ func (g *flowGraph) cannotKeepOrder(source *node) bool {
 	// The processors of a task share the event time that fires their timers. It waits for all their
 	// sources, whereas the sources that feed the detour do not wait.
 	isProcessor := func(n *node) bool { return n.isUserProcessor }
-	return slices.ContainsFunc(ancestorsInTask(source.detourFrom), mayEmitByClock) ||
+	return slices.ContainsFunc(ancestorsInTask(source.detourFrom...), mayEmitByClock) ||
 		slices.ContainsFunc(g.pathsOfCopies(source), isProcessor) ||
 		g.delaysTimers(source) ||
 		g.copiesPassState(source)
@@ -178,7 +208,7 @@ func (g *flowGraph) copiesPassState(detour *node) bool {
 
 // describeCopiesOfDetours tells the runtime which topics have the copies of each detour's records.
 func (g *flowGraph) describeCopiesOfDetours() {
-	for _, detour := range filterNodes(g.sources, func(n *node) bool { return n.detourFrom != nil }) {
+	for _, detour := range filterNodes(g.sources, (*node).isDetour) {
 		flow := g.flows[detour]
 		for _, source := range g.copySources(detour) {
 			flow.Copies = append(flow.Copies, g.flows[source])

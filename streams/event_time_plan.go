@@ -58,7 +58,7 @@ func newWaitGraph(subs [][]*node) *flowGraph {
 			g.flows[n] = &taskrunner.Flow{
 				Topic:              n.topic,
 				ExtractsTimestamps: n.sourceSettings.extractTime != nil,
-				IsDetour:           n.detourFrom != nil,
+				IsDetour:           n.isDetour(),
 			}
 		}
 	}
@@ -214,9 +214,9 @@ func (g *flowGraph) rankSources() {
 		}
 	}
 	// At equal timestamps, a record in a detour must precede its copies.
-	for _, n := range filterNodes(g.sources, func(n *node) bool { return n.detourFrom != nil }) {
+	for _, n := range filterNodes(g.sources, (*node).isDetour) {
 		for _, copies := range reachable(g.successors, g.sourcesFeeding(n)...) {
-			if copies.kind == sourceNode && copies.detourFrom == nil && g.subOf[copies] == g.subOf[n] {
+			if copies.kind == sourceNode && !copies.isDetour() && g.subOf[copies] == g.subOf[n] {
 				rankBefore(n, copies)
 			}
 		}

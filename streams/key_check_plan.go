@@ -46,7 +46,7 @@ func (n *node) isKeyed() bool {
 // detour, and the responses of a foreign-key join, instead return to the partition that they came
 // from.
 func (n *node) isPlacedByKey() bool {
-	if n.sourceSettings == nil || n.detourFrom != nil {
+	if n.sourceSettings == nil || n.isDetour() {
 		return false
 	}
 	// Only the topics whose records are sent to an explicit partition use this serde.

@@ -92,8 +92,9 @@ type node struct {
 	// read only after a commit, so to keep timestamp order each direct record would wait for one.
 	// With a detour, the task writes both topics without waiting, and merges them when it reads
 	// them back.
-	offeredDetours []*detour // for its inputs; Build adds those that are needed
-	detourFrom     *node     // for the source of a detour, the node whose records it continues
+	offeredDetours       []*detour // for its inputs; Build adds those that are needed
+	parentsBeforeDetours []*node   // nil unless Build has added one of those
+	detourFrom           []*node   // for the source of a detour, the nodes whose records it continues
 }
 
 // aggregatesWindows reports whether n is a windowed aggregation or a TopNWindows.

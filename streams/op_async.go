@@ -227,12 +227,13 @@ func orderAsyncNodes(nodes []*node) {
 	}
 }
 
-// competingSources returns the sources whose records reach n, or a node that shares a store with n,
-// without passing through async.
+// competingSources returns the sources whose records reach n, or a node that shares a store or an
+// internal topic with n, without passing through async.
 func competingSources(nodes []*node, n, async *node) (sources []*node) {
 	for _, other := range nodes {
 		isShared := func(s *storeSpec) bool { return slices.Contains(n.stores, s) }
-		if other != n && !slices.ContainsFunc(other.stores, isShared) {
+		sharesTopic := n.hasInternalTopic && other.hasInternalTopic && other.kind == sinkNode && other.topic == n.topic
+		if other != n && !sharesTopic && !slices.ContainsFunc(other.stores, isShared) {
 			continue
 		}
 		for _, ancestor := range other.ancestors(async) {

@@ -22,8 +22,9 @@ type detour struct {
 	// usesExactSerde. It may call the serdes of the stream.
 	chooseSerdes   func() bool
 	usesExactSerde bool
-	// route makes the records of the edge pass sink and source. The edge must have been cut.
-	route func(sink, source *node)
+	// route makes the records of the edge pass sink and source, and returns what reads them from the
+	// topic. isShared says that other detours use the topic too.
+	route func(sink, source *node, isShared bool) sourceOpener
 }
 
 // addOrderSensitiveChild is like addChild for an operator whose result can depend on the order
@@ -51,48 +52,40 @@ func (s Stream[K, V]) detourOfLastChild() *detour {
 		d.usesExactSerde = isExactSerde(keys) || isExactSerde(values)
 		return keys != nil && values != nil
 	}
-	d.route = func(sink, source *node) {
-		sink.topic = d.topic()
-		connect(out.node, sink)
+	d.route = func(sink, source *node, isShared bool) sourceOpener {
 		// The operator becomes a child of source. In its old place, a handler writes to the topic.
 		// Both share one instance of the operator per task.
-		openOperator := oncePerTask(source, out.children[child])
-		returned := newSourceOutput(b, source, sink.topic, keys, values, &options{})
-		source.sourceSettings.mustNotLoseRecords = true
+		openOperator := oncePerTask(sink, out.children[child])
+		returned := initSource(b, source, keys, values, &options{})
 		returned.children = append(returned.children, openOperator)
 		out.children[child] = func(t *taskrunner.Task) func(*Record[K, V]) {
-			return openDetourSink(t, sink, keys, values, openOperator(t))
+			operator := openOperator(t)
+			detour := t.NewDetourWriter(sink.topic)
+			w := newDetourSinkWriter(t, sink, detour, keys, values)
+			if isShared {
+				w.route = addBranchHeader(d.branchName(), w.route)
+			}
+			return func(r *Record[K, V]) {
+				if detour.IsBypassed() { // as it is with Config.ArrivalOrder
+					operator(r)
+				} else {
+					w.writeOrFail(t, sink, r)
+				}
+			}
 		}
+		return source.sourceSettings.open
 	}
 	return d
 }
 
-// topic returns the name of the topic of d. It changes with the kind of its serdes, so that an
-// instance refuses to start if records of the other kind are left.
-func (d *detour) topic() string {
-	if d.usesExactSerde {
-		return d.name + "-exact" + taskrunner.DetourTopicSuffix
-	}
-	return d.name + taskrunner.DetourTopicSuffix
-}
-
-// openDetourSink returns a handler that writes records to the detour of sink. It passes them to
-// operator instead if the task bypasses the detour, which it does with Config.ArrivalOrder.
-func openDetourSink[K, V any](
-	t *taskrunner.Task, sink *node, keys serde.Serde[K], values serde.Serde[V], operator func(*Record[K, V]),
-) func(*Record[K, V]) {
-	detour := t.NewDetourWriter(sink.topic)
+func newDetourSinkWriter[K, V any](
+	t *taskrunner.Task, sink *node, detour *taskrunner.DetourWriter, keys serde.Serde[K], values serde.Serde[V],
+) *sinkWriter[K, V] {
 	w := newSinkWriter(t, sink.topic, true /* internal */, keys, values)
 	w.keys = checkRoundTrips(w.keys, "key")
 	w.values = checkRoundTrips(w.values, "value")
 	w.route = func(_ *Record[K, V], to *taskrunner.Topic, raw *record.Record) error { return detour.Send(to, raw) }
-	return func(r *Record[K, V]) {
-		if detour.IsBypassed() {
-			operator(r)
-		} else {
-			w.writeOrFail(t, sink, r)
-		}
-	}
+	return w
 }
 
 // offerToBuild lets Build put d before the node to. It does nothing if d is nil.
@@ -105,50 +98,95 @@ func (d *detour) offerToBuild(to *node, name string) {
 	to.offeredDetours = append(to.offeredDetours, d)
 }
 
-// add puts the nodes and the topic of d into the topology.
-func (d *detour) add(b *Builder) {
-	sink := b.addNamedNode(sinkNode, d.name+"-detour-sink")
-	sink.hasInternalTopic = true
-	source := b.addNamedNode(sourceNode, d.name+"-detour-source")
-	d.cutEdge(source)
-	d.route(sink, source)
-	d.to.offeredDetours = slices.DeleteFunc(d.to.offeredDetours, func(other *detour) bool { return other == d })
+// branchName identifies the records of d. It changes with the kind of its serdes, so that records of
+// the other kind are never decoded.
+func (d *detour) branchName() string {
+	if d.usesExactSerde {
+		return d.name + "-exact"
+	}
+	return d.name
 }
 
-// cutEdge makes source the parent of d.to, in place of d.from.
-func (d *detour) cutEdge(source *node) {
+// detourGroup has the detours that use one topic. Each has a sink, and they have one source. Most groups
+// have a single detour; see op_detour_shared.go for the others.
+type detourGroup []*detour
+
+// topic returns the name of the topic. It changes with the format of the records, because an instance
+// refuses to start if it no longer has a topic in which records are left.
+func (detours detourGroup) topic() string {
+	name := detours[0].branchName()
+	if len(detours) > 1 {
+		name += "-shared"
+	}
+	return name + taskrunner.DetourTopicSuffix
+}
+
+// add puts the nodes and the topic of the detours into the topology.
+func (detours detourGroup) add(b *Builder) {
+	var sinks []*node
+	for _, d := range detours {
+		sinks = append(sinks, b.addNamedNode(sinkNode, d.name+"-detour-sink"))
+		d.to.parentsBeforeDetours = d.to.parentsWithoutDetours()
+		d.to.offeredDetours = slices.DeleteFunc(d.to.offeredDetours, func(other *detour) bool { return other == d })
+	}
+	source := b.addNamedNode(sourceNode, detours[0].name+"-detour-source")
+	detours.replaceEdges(sinks, source)
+	b.registerSource(source, detours.topic())
+	isShared := len(detours) > 1
+	var openers []sourceOpener
+	for i, d := range detours {
+		openers = append(openers, d.route(sinks[i], source, isShared))
+	}
+	source.sourceSettings.mustNotLoseRecords = true
+	if isShared {
+		detours.shareSource(source, openers)
+	}
+}
+
+// replaceEdges makes the edge of each detour lead to its sink, and continue from source.
+func (detours detourGroup) replaceEdges(sinks []*node, source *node) {
+	source.topic = detours.topic()
 	source.hasInternalTopic = true
-	source.detourFrom = d.from
-	source.children = []*node{d.to}
-	d.to.parents = slices.Clone(d.to.parents)
-	d.to.parents[slices.Index(d.to.parents, d.from)] = source
-	disconnectChild(d.from, d.to)
+	for i, d := range detours {
+		sinks[i].topic = source.topic
+		sinks[i].hasInternalTopic = true
+		source.detourFrom = append(source.detourFrom, d.from)
+		source.children = append(source.children, d.to)
+		d.to.parents = slices.Clone(d.to.parents)
+		d.to.parents[slices.Index(d.to.parents, d.from)] = source
+		disconnectChild(d.from, d.to)
+		connect(d.from, sinks[i])
+	}
 }
 
 // preview changes the edges of the graph as add does, without affecting any handler. It returns the
 // new nodes, which get the indexes from firstIndex, and a function that undoes the change.
-func (d *detour) preview(firstIndex int) (added []*node, undo func()) {
-	// cutEdge replaces these slices instead of modifying them, so undo only needs to put them back.
-	children, parents := d.from.children, d.to.parents
-	topic := d.topic()
-	sink := &node{kind: sinkNode, index: firstIndex, topic: topic, hasInternalTopic: true}
-	returned := &node{kind: sourceNode, index: firstIndex + 1, topic: topic, sourceSettings: &sourceSettings{}}
-	d.cutEdge(returned)
-	connect(d.from, sink)
-	return []*node{sink, returned}, func() {
-		d.from.children = children
-		d.to.parents = parents
+func (detours detourGroup) preview(firstIndex int) (added []*node, undo func()) {
+	// replaceEdges replaces these slices instead of modifying them, so undo only needs to put them back.
+	var children, parents [][]*node
+	for _, d := range detours {
+		children = append(children, d.from.children)
+		parents = append(parents, d.to.parents)
+		added = append(added, &node{kind: sinkNode, index: firstIndex + len(added)})
+	}
+	source := &node{kind: sourceNode, index: firstIndex + len(added), sourceSettings: &sourceSettings{}}
+	detours.replaceEdges(added, source)
+	return append(added, source), func() {
+		for i, d := range detours {
+			d.from.children = children[i]
+			d.to.parents = parents[i]
+		}
 	}
 }
+
+// isDetour reports whether n is the source of a detour.
+func (n *node) isDetour() bool { return len(n.detourFrom) > 0 }
 
 // parentsWithoutDetours returns the parents that n had before Build added detours. A detour keeps
 // each record in its partition, so these determine how the input of n is partitioned.
 func (n *node) parentsWithoutDetours() []*node {
-	parents := slices.Clone(n.parents)
-	for i, parent := range parents {
-		if parent.detourFrom != nil {
-			parents[i] = parent.detourFrom
-		}
+	if n.parentsBeforeDetours != nil {
+		return n.parentsBeforeDetours
 	}
-	return parents
+	return n.parents
 }

@@ -44,7 +44,7 @@ func splitSubtopologies(nodes []*node) (subs [][]*node) {
 			// merged with repartitioned results of that input without waiting a commit per record.
 			// It returns each record to the task that wrote it, so unlike a repartition topic it
 			// does not end a sub-topology.
-			isOnDetour := other.detourFrom == n || n.detourFrom == other
+			isOnDetour := slices.Contains(other.detourFrom, n) || slices.Contains(n.detourFrom, other)
 			if isOnDetour || slices.ContainsFunc(other.stores, isStoreOfN) {
 				visit(other)
 			}
@@ -215,11 +215,9 @@ func groupSources(nodes []*node, meets func(*node) bool) (groups [][]int) {
 			if at := slices.Index(sources, n); at >= 0 {
 				group[at] = true
 			}
-			for _, p := range n.parents {
+			// A detour returns the records of the nodes before it to their partition.
+			for _, p := range slices.Concat(n.parents, n.detourFrom) {
 				addSources(p)
-			}
-			if n.detourFrom != nil { // n returns the records of that node to their partition
-				addSources(n.detourFrom)
 			}
 		}
 		addSources(n)

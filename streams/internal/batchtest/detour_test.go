@@ -59,7 +59,7 @@ func TestDetourKeepsProcessorContext(t *testing.T) {
 	}
 }
 
-// Two detours would be merged by timestamp, and could not keep the order of one input partition.
+// Two topics would be merged by timestamp, and could not keep the order of one input partition.
 func TestDetoursDoNotReorderAPartition(t *testing.T) {
 	t.Parallel()
 	in := newLoopInput(1, 0)
@@ -78,8 +78,60 @@ func TestDetoursDoNotReorderAPartition(t *testing.T) {
 	if got := decodeEvents(r.read("out")); len(got) == 0 || got[len(got)-1].value != 2121 {
 		t.Errorf("got the updates %v, want 2121 last", got)
 	}
-	if countDetours(plan) != 0 {
-		t.Error("the plan has a detour that does not end the turns")
+	if countDetours(plan) != 1 || takesTurns(plan) {
+		t.Errorf("the plan has %d detours, and takes turns: %v", countDetours(plan), takesTurns(plan))
+	}
+}
+
+// Each record is looked up in a count before or after it is counted, whatever its timestamp is, and also
+// if one of its branches is asynchronous.
+func TestSharedDetourKeepsOrderOfBranches(t *testing.T) {
+	t.Parallel()
+	identity := func(_ context.Context, _ string, v int64) (int64, error) { return v, nil }
+	for seed := range uint64(8) {
+		isCountedFirst := seed%2 == 1
+		in := newLoopInput(seed, 0)
+		s := in.stream().Stream
+		in.addDisorderedInput(120)
+		readers := streams.MapValues(s, func(v int64) payment { return payment{value: v} })
+		counted := s.Peek(func(string, int64) {})
+		if isCountedFirst {
+			readers = streams.MapValues(s, func(v int64) payment { return payment{value: v} })
+		}
+		if seed%4 >= 2 {
+			counted = streams.AsyncMapValues(counted, 8, identity)
+		}
+		counts := streams.Cogroup(counted.GroupByKey(), func(_ string, _, count int64) int64 { return count + 1 }).
+			And(streams.Cogroup(s.Repartition().GroupByKey(), func(_ string, _, count int64) int64 { return count })).
+			Aggregate(zeroValue)
+		found := streams.LeftJoinTable(readers, counts, func(p payment, count streams.Opt[int64]) int64 {
+			return pair(p.value, orZero(count))
+		})
+		var want []event
+		earlier := make(map[string]int64)
+		for _, e := range in.input {
+			count := earlier[e.key]
+			earlier[e.key]++
+			if isCountedFirst {
+				count++
+			}
+			want = append(want, event{e.key, pair(e.value, count)})
+		}
+		r, plan := in.start(t, derive(found, want, "counts"))
+		for part := range slices.Chunk(in.input, 20) {
+			for _, e := range part {
+				r.send(e)
+			}
+			r.takeRandomStep()
+			if seed >= 4 {
+				r.restartWithArrivalOrder(r.IntN(2) == 0)
+			}
+		}
+		r.settle()
+		if err := r.compare(true, r.read); err != nil || takesTurns(plan) {
+			t.Errorf("seed %d: the plan takes turns: %v; error %v", seed, takesTurns(plan), err)
+		}
+		r.expectNothingLeft()
 	}
 }
 

@@ -113,6 +113,13 @@ func (g *generator) lookUpOwnSums(s *generatedStream) *generatedStream {
 	return to
 }
 
+// lookUpOwnBalances looks the odd records of s up in a cogroup of the even ones.
+func (g *generator) lookUpOwnBalances(s *generatedStream) *generatedStream {
+	to := lookUp(withParity(s, 1), g.cogroupByTwoKeys(withParity(s, 0)))
+	to.text = "ownBalances(" + s.text + ")"
+	return to
+}
+
 // lookUpInOwnTable looks the odd records of another stream up in a cogroup of the even ones of s.
 func (g *generator) lookUpInOwnTable(s *generatedStream) *generatedStream {
 	readers := withParity(g.source(), 1)

@@ -18,7 +18,7 @@ import (
 func internalHeaderKeys() []string {
 	return []string{
 		"__exp", "__exp'", "__row", "__fk", "__fk0", "__fkt",
-		"moldau.writer", "moldau.causes", "moldau.step", "moldau.origin", "moldau.lanes", "moldau.end",
+		"moldau.writer", "moldau.causes", "moldau.step", "moldau.branch", "moldau.origin", "moldau.lanes", "moldau.end",
 	}
 }
 
@@ -114,6 +114,10 @@ func TestUserHeadersMayHaveInternalKeys(t *testing.T) {
 		"detour": func(in loopInput) valueStream {
 			s := in.stream().Stream
 			return s.Merge(s.Repartition())
+		},
+		"shared detour": func(in loopInput) valueStream {
+			s := in.stream().Stream
+			return s.Merge(s.Repartition()).Merge(s)
 		},
 	}
 	for name, derive := range tablesBehindTopics(serde.String) {

@@ -181,6 +181,9 @@ func loopsOverOwnRecords() map[string]func(loopInput) *generatedStream {
 		"values that JSON does not restore": func(in loopInput) *generatedStream {
 			return in.lookUpOwnSumsAsPayments(in.stream(2, 3, 4, 5), serde.JSON[payment]())
 		},
+		"stream feeds its table directly too": func(in loopInput) *generatedStream {
+			return in.lookUpOwnBalances(in.stream(2, 3, 4, 5))
+		},
 		"cogroup by two keys": func(in loopInput) *generatedStream {
 			return lookUp(in.stream(7), in.cogroupByTwoKeys(in.stream(2, 3, 4, 5)))
 		},
