@@ -28,7 +28,7 @@ func (b *Builder) addDetours() {
 	b.addSuitableDetours(b.withSharedTopics(b.findUsefulDetours(func(*detour) bool { return true })))
 }
 
-func (d *detour) isBasic() bool { return !d.usesExactSerde }
+func (d *detour) isBasic() bool { return !d.usesExactSerde && !d.to.startsStreamJoin }
 
 // addSuitableDetours adds the groups of each sub-topology in which they end the turns, and keep the results.
 func (b *Builder) addSuitableDetours(groups []detourGroup) {

@@ -223,7 +223,9 @@ func connectJoinSide[K, V any](
 	s Stream[K, V], windowed, join *node, open func(*taskrunner.Task) func(*Record[K, V]) error,
 ) {
 	forwarded := newStream(s.b, windowed, s.keys, s.values, s.repartitionRequired)
-	s.out.addChild(windowed, func(t *taskrunner.Task) func(*Record[K, V]) { return forwarded.out.open(t) })
+	// The order between the sides matters if an operator behind the join depends on that of its results.
+	s.addOrderSensitiveChild(windowed, windowed.name, forwarded.out.open)
+	windowed.startsStreamJoin = true
 	forwarded.out.addChild(join, func(t *taskrunner.Task) func(*Record[K, V]) {
 		process := open(t)
 		return func(r *Record[K, V]) {

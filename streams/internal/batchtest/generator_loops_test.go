@@ -156,11 +156,21 @@ func (g *generator) foldByTwoKeys(s *generatedStream) *generatedStream {
 // that their order matters.
 func (g *generator) passThroughProcessor(s *generatedStream) *generatedStream {
 	direct, copies := g.splitByTwoKeys(s)
-	passed := processWith(direct.Merge(copies.Stream), func(c *valueContext, r valueRecord) error {
+	merged := derive(direct.Merge(copies.Stream), slices.Concat(direct.want, copies.want), "byTwoKeys", s)
+	return forwardInProcessor(merged)
+}
+
+func forwardInProcessor(s *generatedStream) *generatedStream {
+	passed := processWith(s.Stream, func(c *valueContext, r valueRecord) error {
 		c.Forward(r)
 		return nil
 	})
-	return derive(passed, slices.Concat(direct.want, copies.want), "processByTwoKeys", s)
+	return derive(passed, s.want, "process", s)
+}
+
+// joinByTwoKeys joins s with its own records by another key.
+func (g *generator) joinByTwoKeys(s *generatedStream, ms int64) *generatedStream {
+	return joinWithin(s, g.repartitionByNewKey(s), ms)
 }
 
 // joinWithGroups returns the join of a table with the sums of its rows by another key.

@@ -184,6 +184,12 @@ func loopsOverOwnRecords() map[string]func(loopInput) *generatedStream {
 		"stream feeds its table directly too": func(in loopInput) *generatedStream {
 			return in.lookUpOwnBalances(in.stream(2, 3, 4, 5))
 		},
+		"self-join and a lookup": func(in loopInput) *generatedStream {
+			return lookUp(in.joinByTwoKeys(in.stream(2, 3, 4, 5), 20), in.table(0))
+		},
+		"self-join and a processor": func(in loopInput) *generatedStream {
+			return forwardInProcessor(in.joinByTwoKeys(in.stream(2, 3, 4, 5), 20))
+		},
 		"cogroup by two keys": func(in loopInput) *generatedStream {
 			return lookUp(in.stream(7), in.cogroupByTwoKeys(in.stream(2, 3, 4, 5)))
 		},
