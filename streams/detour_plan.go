@@ -167,12 +167,8 @@ func (g *flowGraph) cannotKeepOrder(source *node) bool {
 	// A record that a timer or a clock emits has no input record. Behind a detour it would be an
 	// input record itself, which changes the time by which its reads find rows expired, and whether
 	// they count as late.
-	mayEmitByClock := func(n *node) bool { return n.isUserProcessor || n.maxOutputDelay > 0 || n.deletesExpiredRows }
-	// The processors of a task share the event time that fires their timers. It waits for all their
-	// sources, whereas the sources that feed the detour do not wait.
-	isProcessor := func(n *node) bool { return n.isUserProcessor }
+	mayEmitByClock := func(n *node) bool { return n.timersMayForward || n.maxOutputDelay > 0 || n.deletesExpiredRows }
 	return slices.ContainsFunc(ancestorsInTask(source.detourFrom...), mayEmitByClock) ||
-		slices.ContainsFunc(g.pathsOfCopies(source), isProcessor) ||
 		g.delaysTimers(source) ||
 		g.copiesPassState(source)
 }
@@ -202,7 +198,7 @@ func (g *flowGraph) copiesPassState(detour *node) bool {
 		if g.isStreamTableJoin(n) && n.maxOutputDelay == 0 {
 			return isBehindTopic && sharesNode(n.joinedWith, results)
 		}
-		return isBehindTopic && (n.isTable || len(n.stores) > 0)
+		return isBehindTopic && (n.isTable || n.isUserProcessor || len(n.stores) > 0)
 	})
 }
 
@@ -214,6 +210,7 @@ func (g *flowGraph) describeCopiesOfDetours() {
 			flow.Copies = append(flow.Copies, g.flows[source])
 		}
 		for _, n := range g.pathsOfCopies(detour) {
+			flow.HasRetimedCopies = flow.HasRetimedCopies || n.isUserProcessor
 			if n.kind == sourceNode {
 				g.flows[n].CopyOf = append(g.flows[n].CopyOf, flow)
 			}

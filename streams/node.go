@@ -40,6 +40,7 @@ type node struct {
 	emitsLateRecords bool                     // added by Late
 	isUserProcessor  bool                     // added by Process or ProcessValues
 	ignoresOrder     bool                     // its final result does not depend on the order of its input
+	timersMayForward bool                     // added by Process
 	startsStreamJoin bool                     // receives one side of a stream-stream join
 	async            bool                     // it is AsyncMapValues
 	synchronous      bool                     // its calls must not overlap, because order matters downstream

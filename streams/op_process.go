@@ -156,6 +156,7 @@ func Process[K, V, L, W any](
 	s Stream[K, V], supplier func() Processor[K, V, L, W], opts ...ProcessOption,
 ) Stream[L, W] {
 	n, connectStores := addProcessorNode(s, "KSTREAM-PROCESSOR-", opts)
+	n.timersMayForward = true
 	to := newRekeyedStream[L, W](s.b, n, nil /* values */)
 	s.addOrderSensitiveChild(n, n.name, func(t *taskrunner.Task) func(*Record[K, V]) {
 		c := &ProcessorContext[L, W]{task: t, node: n, next: to.out.open(t), copyRecord: recordCopier[L, W]()}

@@ -442,6 +442,30 @@ func TestRecordPrecedesCopyWithOtherTimestamp(t *testing.T) {
 	}
 }
 
+// If a processor raises the timestamps of a backlog, an update takes effect at its new timestamp, whereas a
+// lookup happens when its input record is processed. A detour must not change that.
+func TestDetourWithRaisedTimestamps(t *testing.T) {
+	t.Parallel()
+	const shift = 50
+	in := newLoopInput(1, 500)
+	s := shiftTimestamps(in.stream(2, 3, 4, 5), shift)
+	updates := in.rekey(withParity(s, 0))
+	readers := withParity(s, 1)
+	rows := batchFold(updates.want, sum)
+	var want []event
+	for _, e := range readers.want {
+		if row := rowAt(rows, e.key, timeOf(e.value)-shift); row != 0 {
+			want = append(want, event{e.key, pair(e.value, row)})
+		}
+	}
+	joined := streams.JoinTable(readers.Stream, updates.GroupByKey().Reduce(sum), pair)
+	r, _ := in.start(t, derive(joined, want, "delayedSums"))
+	r.expectFewCommits(60)
+	if err := r.compare(true, r.read); err != nil {
+		t.Error(err)
+	}
+}
+
 // The copies may pass state in the task itself. Another task's state would lose track of their records.
 func TestDetourWithAggregatedCopies(t *testing.T) {
 	t.Parallel()

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
@@ -166,6 +167,22 @@ func forwardInProcessor(s *generatedStream) *generatedStream {
 		return nil
 	})
 	return derive(passed, s.want, "process", s)
+}
+
+// foldByKey returns each update of the fold of s from a processor.
+func (g *generator) foldByKey(s *generatedStream) *generatedStream {
+	store := streams.NewKeyValueStore(fmt.Sprint("folds", g.Uint32()), serde.String, serde.Int64)
+	return derive(foldInProcessor(s.Stream, store), batchFold(s.want, pair), "fold", s)
+}
+
+// shiftTimestamps changes the timestamps of the records, but not the times in their values.
+func shiftTimestamps(s *generatedStream, ms int64) *generatedStream {
+	shifted := processWith(s.Stream, func(c *valueContext, r valueRecord) error {
+		r.Timestamp += moldau.Timestamp(ms)
+		c.Forward(r)
+		return nil
+	})
+	return derive(shifted, s.want, "shift", s)
 }
 
 // joinByTwoKeys joins s with its own records by another key.

@@ -190,6 +190,12 @@ func loopsOverOwnRecords() map[string]func(loopInput) *generatedStream {
 		"self-join and a processor": func(in loopInput) *generatedStream {
 			return forwardInProcessor(in.joinByTwoKeys(in.stream(2, 3, 4, 5), 20))
 		},
+		"processor before the branches": func(in loopInput) *generatedStream {
+			return in.lookUpOwnBalances(in.foldByKey(in.stream(2, 3, 4, 5)))
+		},
+		"processor lowers the timestamps": func(in loopInput) *generatedStream {
+			return in.lookUpOwnSums(shiftTimestamps(in.stream(2, 3, 4, 5), -50))
+		},
 		"cogroup by two keys": func(in loopInput) *generatedStream {
 			return lookUp(in.stream(7), in.cogroupByTwoKeys(in.stream(2, 3, 4, 5)))
 		},

@@ -27,11 +27,18 @@ const (
 	// number of the step, and by how much the timestamp of its input record exceeds that of this record.
 	stepHeaderKey = "moldau.step"
 	// causesHeaderKey tells from which steps a copy results. The value has causeBytes for each: the ID
-	// of a detour, the partition number of the task, and the number of the step.
+	// of a detour, the partition number of the task, and the number of the step. An element with the
+	// partition inputTimePartition has the timestamp of the step's input record in place of its number.
 	causesHeaderKey = "moldau.causes"
 )
 
-const causeBytes = 4 + 4 + 8
+const (
+	causeBytes = 4 + 4 + 8
+	// A processor may give a copy an earlier timestamp than its input record has. Without a detour,
+	// the copy would not exist before the tasks have reached that input record. So it is merged at
+	// the time of that record, or the detours of other tasks would find it too early.
+	inputTimePartition = -1
+)
 
 // DetourWriter sends the records of a task through a detour.
 type DetourWriter struct {
@@ -62,7 +69,7 @@ func (w *DetourWriter) Send(to *Topic, r *record.Record) error {
 		w.origin.value = append(w.origin.value, topic...)
 	}
 	w.step.value = binary.AppendVarint(w.step.value[:0], int64(t.step))
-	w.step.value = binary.AppendVarint(w.step.value, int64(w.inputTime(r)-r.Timestamp))
+	w.step.value = binary.AppendVarint(w.step.value, int64(t.inputTime(w.detour, r)-r.Timestamp))
 	w.detour.lastWriteStep = t.step
 	tagged := w.step.tag(w.origin.tag(r, originHeaderKey), stepHeaderKey)
 	// A sub-topology without stores gets more tasks when its input grows, but the detour keeps its
@@ -71,18 +78,19 @@ func (w *DetourWriter) Send(to *Topic, r *record.Record) error {
 	return to.SendTo(int(t.ID.Partition)%to.Partitions(), tagged)
 }
 
-// inputTime returns the time at which the task would process r without the detour. It can differ from
-// the timestamp of r, because an aggregate keeps the highest timestamp of its records.
-func (w *DetourWriter) inputTime(r *record.Record) moldau.Timestamp {
-	if in := w.task.inputAmong(w.detour.flow.Feeders); in != nil {
+// inputTime returns the time that the feeders of d have reached as they produce r. It can differ from
+// the timestamp of r, because an aggregate keeps the highest timestamp of its records, and a processor
+// may set any.
+func (t *Task) inputTime(d *detour, r *record.Record) moldau.Timestamp {
+	if in := t.inputAmong(d.flow.Feeders); in != nil {
 		return in.Time
 	}
 	// No record of a feeder is being processed, as when a cache emits r at a commit. So r takes the
 	// time of the feeders' last record, if there has been one.
-	if w.detour.feederTime == moldau.NoTimestamp {
+	if d.feederTime == moldau.NoTimestamp {
 		return r.Timestamp
 	}
-	return w.detour.feederTime
+	return d.feederTime
 }
 
 // inputAmong returns the input of the current record if it belongs to one of the sources, or else nil.
@@ -119,10 +127,12 @@ func (w *copyWriter) addTo(buffer *producer.Buffer, r *record.Record) {
 		causes = append(causes, in.causes...)
 	}
 	for _, d := range w.detours {
-		if !d.isBypassed {
-			causes = binary.BigEndian.AppendUint32(causes, d.id)
-			causes = binary.BigEndian.AppendUint32(causes, uint32(w.task.ID.Partition))
-			causes = binary.BigEndian.AppendUint64(causes, uint64(w.task.step))
+		if d.isBypassed {
+			continue
+		}
+		causes = appendCause(causes, d.id, w.task.ID.Partition, w.task.step)
+		if at := w.task.inputTime(d, r); d.flow.HasRetimedCopies && at > r.Timestamp {
+			causes = appendCause(causes, 0 /* detourID */, inputTimePartition, at)
 		}
 	}
 	w.headers.value = causes
@@ -130,6 +140,12 @@ func (w *copyWriter) addTo(buffer *producer.Buffer, r *record.Record) {
 		r = w.headers.tag(r, causesHeaderKey)
 	}
 	w.next.addTo(buffer, r)
+}
+
+func appendCause(causes []byte, detourID uint32, partition int32, number step) []byte {
+	causes = binary.BigEndian.AppendUint32(causes, detourID)
+	causes = binary.BigEndian.AppendUint32(causes, uint32(partition))
+	return binary.BigEndian.AppendUint64(causes, uint64(number))
 }
 
 // findCause returns the latest step among causes that belongs to the given detour and task.
@@ -152,6 +168,15 @@ type detourHeaders struct {
 	detourStep step
 	timeShift  moldau.Timestamp // from the timestamp of a record in a detour to that of its input record
 	causes     []byte
+}
+
+// mergeTime returns the time by which the current record is merged with other inputs. For a copy whose
+// timestamp a processor has lowered, that is the time of its input record.
+func (in *Input) mergeTime() moldau.Timestamp {
+	if inputTime, isLowered := findCause(in.causes, 0 /* detourID */, inputTimePartition); isLowered {
+		return max(in.Time, inputTime)
+	}
+	return in.Time
 }
 
 // cutOrderingHeaders removes the runtime's headers from those of a record in the repartition topic

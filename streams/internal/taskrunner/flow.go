@@ -66,6 +66,8 @@ type Flow struct {
 	// repartition topics, as a copy. Copies has those sources. A copy must not overtake its
 	// original in the detour, or a stream could find its own update in a table.
 	Copies []*Flow
+	// HasRetimedCopies is set for a detour if a processor may change the timestamps of its copies.
+	HasRetimedCopies bool
 	// CopyOf has the detours for which this repartition topic is one of the Copies, or leads to one.
 	CopyOf []*Flow
 }

@@ -112,7 +112,7 @@ func (t *Task) loadNext(in *Input) error {
 			in.ready = true
 			// The task takes the record with the lowest key among its inputs. order breaks ties
 			// between inputs, and the highest time is reserved for an input without a record.
-			in.key = mergeKey{time: min(in.Time, maxMergeTime), order: in.order}
+			in.key = mergeKey{time: min(in.mergeTime(), maxMergeTime), order: in.order}
 			t.In = nil // timers that fire before the record is processed must not see it
 			return nil
 		}
