@@ -2,12 +2,14 @@ package batchtest
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
@@ -260,11 +262,11 @@ func TestSecondLookupInSuppressedTable(t *testing.T) {
 	}
 }
 
-// The processors of a task share a clock, which waits for a detour. A processor whose source ran ahead of
-// that detour would get its records long before the timers that precede them.
+// If a processor that runs ahead of a detour shared the clock of one behind it, it would get its records
+// long before the timers that precede them.
 func TestDetourDoesNotDelayTimers(t *testing.T) {
 	t.Parallel()
-	ticks := func(keys serde.Serde[string]) (calls []string) {
+	ticks := func(keys serde.Serde[string], wantsDetour bool) (calls []string) {
 		b := streams.NewBuilder()
 		in := textSource(b, "in")
 		var latest time.Time
@@ -284,7 +286,11 @@ func TestDetourDoesNotDelayTimers(t *testing.T) {
 		ignore := func(*textContext, textRecord) error { return nil }
 		textProcessor{process: ignore}.addTo(in.WithKeySerde(keys).Merge(in.Repartition().WithKeySerde(keys)))
 		r := newTextRun(t, 1)
-		r.start(1, build(t, b).Plan(), textConfig())
+		plan := build(t, b).Plan()
+		if hasDetour := countDetours(plan) > 0; hasDetour != wantsDetour {
+			t.Errorf("the plan has a detour: %v, want %v", hasDetour, wantsDetour)
+		}
+		r.start(1, plan, textConfig())
 		for n := range 30 {
 			r.put("in", 0, minute(n), "a")
 		}
@@ -292,9 +298,81 @@ func TestDetourDoesNotDelayTimers(t *testing.T) {
 		return calls
 	}
 	onlyDecodes := serde.Of(nil, serde.String.Decode) // which rules out a detour
-	got := ticks(serde.String)
-	want := ticks(onlyDecodes)
+	got := ticks(serde.String, true /* wantsDetour */)
+	want := ticks(onlyDecodes, false /* wantsDetour */)
 	if len(want) == 0 || !slices.Equal(got, want) {
 		t.Errorf("the timers fire at %q, and without a detour at %q", got, want)
 	}
+}
+
+// expectSameWithoutDetour compares the results for a backlog. The topology gets a key serde for its direct
+// branch, which allows a detour in one run and rules it out in another.
+func expectSameWithoutDetour(t *testing.T, topology func(in textStream, keys serde.Serde[string]) textStream) {
+	t.Helper()
+	results := func(keys serde.Serde[string], isBounded bool, wantDetours int) (values []string) {
+		b := streams.NewBuilder()
+		topology(textSource(b, "in"), keys).WithKeySerde(serde.String).To("out")
+		plan := build(t, b).Plan()
+		if got := countDetours(plan); got != wantDetours {
+			t.Errorf("the plan has %d detours, want %d", got, wantDetours)
+		}
+		r := newTextRun(t, 1)
+		for n := range 30 {
+			r.put("in", 0, minute(25*n), fmt.Sprint(n%4))
+		}
+		config := textConfig()
+		config.Bounded = isBounded
+		r.start(1, plan, config)
+		r.settle()
+		r.expectNothingLeft()
+		for _, result := range r.read("out") {
+			values = append(values, string(result.Value))
+		}
+		return values
+	}
+	onlyDecodes := serde.Of(nil, serde.String.Decode)
+	for _, isBounded := range []bool{false, true} {
+		got := results(serde.String, isBounded, 1 /* wantDetours */)
+		want := results(onlyDecodes, isBounded, 0 /* wantDetours */)
+		if len(want) == 0 || !slices.Equal(got, want) {
+			t.Errorf("bounded %v: got %q, and without a detour %q", isBounded, got, want)
+		}
+	}
+}
+
+// The copies of a detour's records may come from timers.
+func TestDetourWithCopiesFromTimers(t *testing.T) {
+	t.Parallel()
+	expectSameWithoutDetour(t, func(in textStream, keys serde.Serde[string]) textStream {
+		reminders := remind(in, "reminders").GroupByKey().Count()
+		return streams.JoinTable(in.WithKeySerde(keys), reminders, func(_ string, count int64) string {
+			return fmt.Sprint(count)
+		})
+	})
+}
+
+// A row lives from its timestamp or from stream time, whichever is lower. The records that another processor
+// has taken ahead of the detour must not count for that.
+func TestDetourDoesNotProlongRows(t *testing.T) {
+	t.Parallel()
+	expectSameWithoutDetour(t, func(in textStream, keys serde.Serde[string]) textStream {
+		raise := textProcessor{process: func(c *textContext, r textRecord) error {
+			if r.Time().Equal(minute(0)) {
+				r.Timestamp += moldau.Timestamp(24 * time.Hour / time.Millisecond)
+			}
+			c.Forward(r)
+			return nil
+		}}
+		supplier := func() streams.Processor[string, string, string, string] { return raise }
+		raised := streams.ProcessValues(in.WithKeySerde(keys), supplier)
+		store := streams.NewKeyValueStore("seen", serde.String, serde.String, streams.TimeToLive(time.Hour))
+		wasSeen := textProcessor{process: func(c *textContext, r textRecord) error {
+			seen := store.Open(c)
+			_, isFound, err := seen.Get(r.Key)
+			c.Forward(textRecord{Key: r.Key, Value: fmt.Sprint(isFound)})
+			return errors.Join(err, seen.Put(r.Key, ""))
+		}}
+		copies := in.Filter(func(string, string) bool { return false }).Repartition()
+		return wasSeen.addTo(raised.Merge(copies.WithKeySerde(keys)), streams.WithStores(store))
+	})
 }

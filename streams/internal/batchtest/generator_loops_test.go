@@ -41,6 +41,14 @@ func (g *generator) loop(depth int) *generatedStream {
 	if strings.HasPrefix(strings.TrimPrefix(s.text, "async("), "rekey(") {
 		s = derive(s.Repartition(), s.want, "repartition", s)
 	}
+	if s.unique && g.isOrdered() && g.IntN(3) == 0 {
+		s = g.foldByKey(s)
+	} else if g.IntN(6) == 0 {
+		s = forwardInProcessor(s)
+	}
+	if g.IntN(3) == 0 {
+		return g.loopWithSeveralBranches(s)
+	}
 	kind := g.IntN(8)
 	if g.jitter && s.unique && kind < 6 {
 		return g.markRepetitions(s, kind%3)
@@ -77,6 +85,24 @@ func (g *generator) loop(depth int) *generatedStream {
 	to.text = fmt.Sprintf("%s{%s}(%s)", name, s.text, readers.text)
 	to.origins |= s.origins
 	return to
+}
+
+// loopWithSeveralBranches returns the result of a loop whose detours have another encoding than the
+// serdes of s, or may share a topic.
+func (g *generator) loopWithSeveralBranches(s *generatedStream) *generatedStream {
+	kind := g.IntN(3)
+	switch {
+	case !g.isOrdered() || !s.unique:
+		direct, copies := g.splitByTwoKeys(s)
+		all := withParity(direct, 0).Merge(copies.Stream).Merge(withParity(direct, 1).Stream)
+		return forwardInProcessor(derive(all, slices.Concat(direct.want, copies.want), "threeBranches", s))
+	case kind == 0:
+		s = derive(s.Repartition(), s.want, "repartition", s) // the lookup could not repartition payments
+		return g.lookUpOwnSumsAsPayments(s, nil /* values */)
+	case kind == 1:
+		return g.lookUpOwnBalances(s)
+	}
+	return forwardInProcessor(g.joinByTwoKeys(s, 1+g.Int64N(5)))
 }
 
 // markRepetitions changes the records of s that have been seen before. All are unique, so a record can only
