@@ -24,8 +24,16 @@ import (
 func (b *Builder) addDetours() {
 	// An application cannot start if it loses a detour that has records. Earlier versions of the
 	// library had only basic detours with a topic each, so the others must not take their place.
-	b.addSuitableDetours(withSeparateTopics(b.findUsefulDetours((*detour).isBasic)))
-	b.addSuitableDetours(b.withSharedTopics(b.findUsefulDetours(func(*detour) bool { return true })))
+	basic := slices.DeleteFunc(b.possibleDetours(), func(d *detour) bool { return !d.isBasic() })
+	b.addSuitableDetours(withSeparateTopics(b.omitUselessDetours(basic)))
+
+	// The second attempt prefers the upstream detours. They can more often share a topic, and fewer
+	// operators precede them that could make them unsuitable.
+	downstreamFirst := b.possibleDetours()
+	slices.Reverse(downstreamFirst)
+	useful := b.omitUselessDetours(downstreamFirst)
+	slices.Reverse(useful)
+	b.addSuitableDetours(b.withSharedTopics(useful))
 }
 
 func (d *detour) isBasic() bool { return !d.usesExactSerde && !d.to.startsStreamJoin }
@@ -79,23 +87,29 @@ func (b *Builder) withSharedTopics(detours []*detour) (groups []detourGroup) {
 	return groups
 }
 
-// findUsefulDetours returns detours of which none can be omitted without more sources taking turns. It
-// starts with all that the sub-topologies with turns offer, and omits the upstream ones first.
-func (b *Builder) findUsefulDetours(isAllowed func(*detour) bool) []*detour {
-	var useful []*detour
+// possibleDetours returns the detours that the sub-topologies with turns offer, and that can carry
+// their records. The upstream ones come first.
+func (b *Builder) possibleDetours() []*detour {
+	var offered []*detour
 	g := newWaitGraph(splitSubtopologies(b.nodes))
 	takingTurns := filterNodes(g.sources, g.takesTurns)
 	for _, n := range g.nodes {
 		if slices.ContainsFunc(takingTurns, func(source *node) bool { return g.subOf[source] == g.subOf[n] }) {
-			useful = append(useful, n.offeredDetours...)
+			offered = append(offered, n.offeredDetours...)
 		}
 	}
-	useful = slices.DeleteFunc(useful, func(d *detour) bool {
+	return slices.DeleteFunc(offered, func(d *detour) bool {
 		if g.separatesUpdatesFromLookup(d) || !d.chooseSerdes() {
 			return true
 		}
-		return !isAllowed(d) || ident.CheckTopicName(detourGroup{d}.topic()) != nil // the name may be too long
+		return ident.CheckTopicName(detourGroup{d}.topic()) != nil // the name may be too long
 	})
+}
+
+// omitUselessDetours returns detours of which none can be omitted without more sources taking turns. It
+// tries to omit them in the given order.
+func (b *Builder) omitUselessDetours(detours []*detour) []*detour {
+	useful := detours
 	for hasOmitted := len(useful) > 0; hasOmitted; {
 		hasOmitted = false
 		fewest := b.countSourcesTakingTurns(useful)

@@ -164,8 +164,11 @@ func (g *generator) splitByTwoKeys(s *generatedStream) (direct, copies *generate
 }
 
 func (g *generator) cogroupByTwoKeys(s *generatedStream) generatedTable {
+	return cogroupFold(g.splitByTwoKeys(s))
+}
+
+func cogroupFold(direct, copies *generatedStream) generatedTable {
 	fold := func(_ string, v, aggregate int64) int64 { return pair(aggregate, v) }
-	direct, copies := g.splitByTwoKeys(s)
 	both := streams.Cogroup(direct.GroupByKey(), fold).And(streams.Cogroup(copies.GroupByKey(), fold))
 	updates := batchFold(slices.Concat(direct.want, copies.want), pair)
 	return generatedTable{Table: both.Aggregate(zeroValue), updates: updates}

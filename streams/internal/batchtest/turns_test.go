@@ -184,6 +184,23 @@ func loopsOverOwnRecords() map[string]func(loopInput) *generatedStream {
 		"stream feeds its table directly too": func(in loopInput) *generatedStream {
 			return in.lookUpOwnBalances(in.stream(2, 3, 4, 5))
 		},
+		"one branch is merged with another stream": func(in loopInput) *generatedStream {
+			s := in.stream(2, 3, 4, 5)
+			deposits := in.stream(0)
+			direct, copies := in.splitByTwoKeys(withParity(s, 0))
+			direct = derive(direct.Merge(deposits.Stream), slices.Concat(direct.want, deposits.want), "merge")
+			return lookUp(withParity(s, 1), cogroupFold(direct, copies))
+		},
+		"Process in the direct branch": func(in loopInput) *generatedStream {
+			direct, copies := in.splitByTwoKeys(in.stream(2, 3, 4, 5))
+			forward := valueProcessor(func(c *valueContext, r valueRecord) error {
+				c.Forward(r)
+				return nil
+			})
+			supplier := func() streams.Processor[string, int64, string, int64] { return forward }
+			merged := streams.Process(direct.Stream, supplier).Merge(copies.Stream)
+			return in.foldByKey(derive(merged, slices.Concat(direct.want, copies.want), "merge"))
+		},
 		"self-join and a lookup": func(in loopInput) *generatedStream {
 			return lookUp(in.joinByTwoKeys(in.stream(2, 3, 4, 5), 20), in.table(0))
 		},
