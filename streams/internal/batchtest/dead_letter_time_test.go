@@ -3,9 +3,12 @@ package batchtest
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
@@ -55,7 +58,7 @@ func TestReaderOfDeadLettersLosesNothing(t *testing.T) {
 			for _, i := range first.instances {
 				i.rejects = func(topic string) bool { return topic == "copy" }
 				i.runUntilIdle()
-				second.advance(2 * idleTimeout)
+				second.advance(idleTimeout / 3)
 			}
 			first.settle()
 			second.expectAll(20)
@@ -82,30 +85,127 @@ func TestIdleInputDoesNotHoldTheWatermarkOfDeadLetters(t *testing.T) {
 		first.advance(idleTimeout / 2)
 		second.settle()
 	}
-	second.expectCounted(8)
+	second.expectCounted(7) // the header of a dead letter has the watermark from before it
 }
 
-// The reader repairs the dead letters and returns them to the input of their writer.
-func TestRetriedDeadLettersDoNotHoldTheWatermark(t *testing.T) {
+// Each instance of the writer is far ahead of the next. The live input lasts longer than the idle timeout.
+func TestManyDeadLettersAreAllCounted(t *testing.T) {
 	t.Parallel()
-	r := newTextRun(t, 1)
+	for _, isLive := range []bool{false, true} {
+		r := newTextRun(t, 4)
+		b := streams.NewBuilder()
+		failOnBad(textSource(b, "other"))
+		first := r.startWithDeadLetters("first", 4, b)
+		second := r.startApplication(application, 1, finalCounts(t, byKey).Plan())
+		for round := range 10 {
+			for n := round * 400; n < (round+1)*400; n++ {
+				r.put("other", n%4, minute(0).Add(time.Duration(n)*time.Second), "bad")
+			}
+			if isLive || round == 9 {
+				for _, i := range first.instances {
+					i.runUntilIdle()
+					second.advance(idleTimeout / 16)
+					second.instances[0].restart()
+				}
+			}
+		}
+		first.settle()
+		second.advance(idleTimeout)
+		second.advance(idleTimeout)
+		second.expectCounted(4000 - 4000%60)
+		second.expectAll(4000)
+	}
+}
+
+// startRetryLoop starts an application that counts the good records of the topic other, and one that
+// repairs its dead letters and returns them to that topic. The second also copies them to the topic repaired.
+func (r textRun) startRetryLoop() (first, retry textRun) {
+	r.createTopic("repaired", 1)
 	b := streams.NewBuilder()
 	input := textSource(b, "other")
 	failOnBad(input)
-	writeFinalCounts(byKey(input.Filter(func(_, v string) bool { return v != "bad" })))
-	first := r.startWithDeadLetters("first", 1, b)
+	writeFinalCounts(byKey(input.Filter(func(_, v string) bool { return v == "counted" })))
+	first = r.startWithDeadLetters("first", 1, b)
 	b = streams.NewBuilder()
-	streams.MapValues(textSource(b, "in"), func(string) string { return "repaired" }).To("other")
-	second := r.startApplication("second", 1, build(t, b).Plan())
-	for m := range 10 {
-		r.put("other", 0, minute(m), "bad")
-		r.put("other", 0, minute(m), "bad")
-		for range 2 {
+	repaired := streams.MapValues(textSource(b, "in"), func(string) string { return "repaired" })
+	repaired.To("other")
+	repaired.To("repaired")
+	return first, r.startApplication("retry", 1, build(r.t, b).Plan())
+}
+
+// The dead letters keep arriving, with a watermark that waits for their reader.
+func TestRetriedDeadLettersDoNotHoldTheWatermark(t *testing.T) {
+	t.Parallel()
+	for _, isBounded := range []bool{false, true} {
+		r := newTextRun(t, 1)
+		first, retry := r.startRetryLoop()
+		for m := range 10 {
+			r.put("other", 0, minute(m), "bad")
+			r.put("other", 0, minute(m), "bad")
+			r.put("other", 0, minute(m), "counted")
 			first.settle()
-			second.settle()
+			if isBounded {
+				retry.runBounded(true /* keepOpen */)
+			} else {
+				retry.advance(idleTimeout / 2)
+			}
+		}
+		first.settle()
+		first.expectCounted(9)
+	}
+}
+
+// The writer of the dead letters always has a backlog, and no reader may wait for that.
+func TestBusyWriterOfDeadLettersHoldsNoReader(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	first, retry := r.startRetryLoop()
+	r.createTopic("direct", 1)
+	b := streams.NewBuilder()
+	writeFinalCounts(byKey(textSource(b, "repaired").Merge(textSource(b, "direct"))))
+	third := r.startApplication("third", 1, build(t, b).Plan())
+	for _, i := range slices.Concat(retry.instances, third.instances) {
+		i.beforeAllOffsets = func(group string) {
+			if group == "first" {
+				t.Errorf("%s polls the writer of dead letters", i.config.Application)
+			}
 		}
 	}
-	first.expectCounted(2 * 9)
+	r.put("other", 0, minute(0), "bad")
+	r.put("other", 0, minute(0), "bad")
+	first.settle()
+	retry.settle()
+	r.put("other", 0, minute(1), "good")
+	r.put("direct", 0, minute(5), "a")
+	r.put("direct", 0, minute(5), "a")
+	retry.advance(idleTimeout)
+	third.advance(idleTimeout)
+	third.expectCounted(2)
+}
+
+// A task without a sink or a clock has no other reason to commit.
+func TestIdleTaskDoesNotCommitForDeadLetters(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	r.createTopic("quiet", 1)
+	b := streams.NewBuilder()
+	failOnBad(textSource(b, "other"))
+	failOnBad(textSource(b, "quiet"))
+	first := r.startWithDeadLetters("first", 1, b)
+	first.advance(idleTimeout)
+	committed := func() string {
+		offsets, err := r.cluster.Offsets(t.Context(), "first", []moldau.TopicPartition{{Topic: "quiet"}})
+		r.must(err)
+		return fmt.Sprint(offsets[0].Metadata)
+	}
+	before := committed()
+	for m := range 3 {
+		r.put("other", 0, minute(m), "good")
+		first.advance(idleTimeout / 2)
+	}
+	if committed() != before {
+		t.Error("the idle task has committed")
+	}
 }
 
 func TestApplicationReadsItsOwnDeadLetters(t *testing.T) {

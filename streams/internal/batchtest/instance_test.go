@@ -32,6 +32,8 @@ type instance struct {
 	rejects func(topic string) bool
 	// splitsBatches makes all batches with several records too large.
 	splitsBatches bool
+	// beforeAllOffsets, if set, is called for each request for all offsets of a group.
+	beforeAllOffsets func(group string)
 
 	cutOff       atomic.Bool  // requests for the offsets fail
 	slowDetour   atomic.Bool  // fetches return nothing for detours
@@ -85,6 +87,9 @@ func (i *instance) CommitOffsets(
 func (i *instance) AllOffsets(ctx context.Context, group string) ([]cluster.Offset, error) {
 	if i.cutOff.Load() {
 		return nil, cluster.ErrorFor(errcode.CoordinatorNotAvailable, "fetch offsets")
+	}
+	if i.beforeAllOffsets != nil {
+		i.beforeAllOffsets(group)
 	}
 	return i.Cluster.AllOffsets(ctx, group)
 }

@@ -12,6 +12,8 @@ import (
 //   - The task keeps the omitted ones. Each gets an entry when it is among the slowest.
 //   - The next owner does not know their names. It holds the partition's time until that many further
 //     applications have written.
+//
+// Writers of dead letters get the room that is left, and are not counted if there is none.
 
 // minProducerBytes is the room that every partition of an input topic has for those entries. It suffices
 // for three applications whose IDs are as long as a topic name, and a few small entries.
@@ -25,14 +27,22 @@ func (t *Task) fitProducerEntries(p *inputPartition) {
 	room := minProducerBytes + t.budget.spareBytes()
 	room -= entryBytes(producerEntryPrefix + ordinaryProducers)
 	room -= entryBytes(omittedWritersEntry) + entryBytes(endedAtEntry)
-	for _, producer := range slices.SortedStableFunc(slices.Values(p.clock.producers), compareProducerTimes) {
-		if producer.name == ordinaryProducers {
-			continue
-		}
+	slowestFirst := slices.SortedStableFunc(slices.Values(p.clock.producers), compareProducerTimes)
+	fit := func(producer *producerTime) {
 		size := entryBytes(producerEntryPrefix + producer.name)
 		producer.isOmitted = size > room
 		if !producer.isOmitted {
 			room -= size
+		}
+	}
+	for _, producer := range slowestFirst {
+		if producer.name != ordinaryProducers && !producer.writesDeadLetters() {
+			fit(producer)
+		}
+	}
+	for _, producer := range slowestFirst {
+		if producer.writesDeadLetters() {
+			fit(producer)
 		}
 	}
 	omitted := p.clock.omittedWriters()
@@ -48,7 +58,7 @@ func (t *Task) fitProducerEntries(p *inputPartition) {
 func (c *sourceClock) omittedWriters() int {
 	n := c.unknownWriters
 	for _, producer := range c.producers {
-		if producer.isOmitted {
+		if producer.isOmitted && !producer.writesDeadLetters() {
 			n++
 		}
 	}

@@ -1,26 +1,40 @@
 package taskrunner
 
 import (
-	"context"
 	"slices"
+	"strings"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
 // The tasks write a dead letter topic in no common order, so its readers need a watermark, as for an
 // output topic (output_watermark.go). Any record that a task reads or writes may become a dead letter.
-// All dead letter topics therefore share one Sink, which depends on all inputs and outputs:
-//   - It counts as retimed, because a dead letter has the timestamp that the record has in its topic,
-//     and not one from an extractor.
-//   - It spans sources whose records never meet. An idle group of sources follows the other groups, as
-//     an idle partition follows the other partitions.
-//   - A reader whose output returns to the writer ignores it. The two would wait for each other.
+// All dead letter topics therefore share one Sink, which depends on all inputs and outputs. It spans
+// sources whose records never meet. An idle group of sources follows the other groups, as an idle
+// partition follows the other partitions.
+//
+// A reader never polls the writer of dead letters, which may write no more, or may itself wait for the
+// reader, as when that retries them. The records count as those of an ordinary producer. The watermark in
+// their headers is a second limit, until it has not advanced for the idle timeout.
 
 // deadLetterSinkID is the Sink.ID of dead letters. All other IDs are hexadecimal.
 const deadLetterSinkID = "dl"
 
 // deadLetterEntry names the metadata entry with a task's watermark for dead letters.
 const deadLetterEntry = sinkEntryPrefix + deadLetterSinkID
+
+// deadLetterWriterPrefix starts the name of a writer of dead letters, in a watermark header and among the
+// producers of a partition. The name is no upstreamSink, so earlier versions ignore such a header.
+const deadLetterWriterPrefix = deadLetterSinkID + ":"
+
+func deadLetterWriterName(application string) string {
+	return deadLetterWriterPrefix + topicHash(application)
+}
+
+func isDeadLetterWriter(name string) bool { return strings.HasPrefix(name, deadLetterWriterPrefix) }
+
+func (t *producerTime) writesDeadLetters() bool { return isDeadLetterWriter(t.name) }
 
 // newDeadLetterSink returns nil if the application writes no dead letters, or has no tasks that could
 // commit a watermark.
@@ -29,7 +43,7 @@ func newDeadLetterSink(plan *Plan, config *Config) *Sink {
 	if config.OnFailure == nil || !hasTasks {
 		return nil
 	}
-	return &Sink{ID: deadLetterSinkID, Retimed: true}
+	return &Sink{ID: deadLetterSinkID}
 }
 
 // deadLetterProgress is what the tasks need of a snapshot to advance their watermarks for dead letters.
@@ -47,8 +61,13 @@ func (s *progressSnapshot) collectDeadLetterProgress(sink *Sink) {
 	for _, source := range s.sources {
 		for _, id := range source.partitions {
 			p := s.partitions[id]
+			// A task does not commit just for its entry. Without a backlog, it can only fail on records
+			// that the watermarks of the sources and sinks cover.
+			if p.offset >= p.HighWatermark {
+				continue
+			}
 			committed = min(committed, p.entries.get(deadLetterEntry))
-			if p.offset < p.HighWatermark && source.Internal {
+			if source.Internal {
 				active[source.Flow.Group] = true
 			}
 		}
@@ -63,51 +82,71 @@ func (s *progressSnapshot) collectDeadLetterProgress(sink *Sink) {
 		highest = max(highest, group.watermark)
 	}
 	s.deadLetters = deadLetterProgress{activeGroups: active, watermark: min(lowest, highest)}
-	s.sinks[sink] = sinkProgress{lowest: committed}
+	isActive := func(source *Flow) bool { return active[source.Group] }
+	for other, progress := range s.sinks { // a broker may reject a record that an operator still holds
+		if slices.ContainsFunc(other.Watermark.Sources, isActive) {
+			committed = min(committed, progress.lowest)
+		}
+	}
+	s.sinks[sink] = sinkProgress{lowest: min(committed, s.deadLetters.watermark)}
 }
 
-// advanceDeadLetterWatermark must run after the watermarks of the task's inputs and sinks were updated.
+// advanceDeadLetterWatermark must run after the watermarks of the task's inputs were updated.
 func (t *Task) advanceDeadLetterWatermark(s *progressSnapshot) {
 	entry := t.metadata[deadLetterEntry]
 	if entry == nil || len(t.inputs) == 0 {
 		return
 	}
-	isActive := func(p *inputPartition) bool { return s.deadLetters.activeGroups[p.source.Flow.Group] }
 	lowest := maxTimestamp
 	for _, p := range t.inputs {
 		at := p.currentWatermark()
-		if !isActive(p) {
+		if !s.deadLetters.activeGroups[p.source.Flow.Group] {
 			at = max(at, s.deadLetters.watermark)
 		}
 		lowest = min(lowest, at)
 	}
-	for _, sink := range t.sinks { // a broker may reject a record that an operator still holds
-		if slices.ContainsFunc(sink.input.inputs, isActive) {
-			lowest = min(lowest, *sink.entry)
-		}
-	}
-	if lowest > *entry && lowest != maxTimestamp {
-		*entry = lowest
-		t.commitNeeded = true
+	if lowest != maxTimestamp {
+		*entry = max(*entry, lowest)
 	}
 }
 
-// readsOwnOutput reports whether another application reads the output of this one, directly or through
-// further applications.
-func (u *upstreamPoll) readsOwnOutput(ctx context.Context, application string) bool {
-	upstream := []string{application}
-	for n := 0; n < len(upstream); n++ {
-		if upstream[n] == u.instance.config.Application {
-			return true
-		}
-		for _, o := range u.offsetsOf(ctx, upstream[n]).current {
-			for name := range o.entries.withPrefix(producerEntryPrefix) {
-				sink, isSink := parseUpstreamSink(name)
-				if isSink && !slices.Contains(upstream, sink.application) {
-					upstream = append(upstream, sink.application)
-				}
-			}
-		}
+// followDeadLetterWriter takes the watermark from the header of a dead letter.
+func (t *Task) followDeadLetterWriter(in *Input, name string, watermark moldau.Timestamp) {
+	now := t.worker.now
+	reached := in.times().confirmed
+	in.clock.current = in.producer(ordinaryProducers, now)
+	isOwn := name == deadLetterWriterName(t.worker.instance.config.Application) // it would wait for itself
+	isInOrder := in.clock.hasAppendTime && !in.source.Flow.ExtractsTimestamps
+	if isOwn || isInOrder {
+		return
 	}
-	return false
+	writer := in.clock.findProducer(name)
+	if writer == nil { // a writer that was forgotten must not take back the time that this has released
+		in.producer(name, now).confirmed = max(watermark, reached)
+	} else if watermark > writer.confirmed {
+		writer.confirmed = watermark
+		writer.heardAt = now
+	}
+}
+
+// forgetStalledDeadLetterWriters removes those whose watermarks have not advanced for the idle timeout.
+// The task must have read all of p that is readable.
+func (t *Task) forgetStalledDeadLetterWriters(p *inputPartition, s *progressSnapshot) {
+	noOutageSince := moldau.Timestamp(s.noOutageSince.UnixMilli())
+	p.clock.producers = slices.DeleteFunc(p.clock.producers, func(producer *producerTime) bool {
+		stalled := saturate.Millis(t.worker.now - max(producer.heardAt, noOutageSince))
+		if !producer.writesDeadLetters() || stalled < t.worker.instance.config.IdleTimeout {
+			return false
+		}
+		t.commitNeeded = true
+		return true
+	})
+}
+
+// forgetDeadLetterWritersAtRunEnd must run before a commit. A bounded run is usually shorter than the
+// idle timeout, so a series of runs would never forget them otherwise.
+func (p *inputPartition) forgetDeadLetterWritersAtRunEnd() {
+	if p.run.number != 0 && p.isAtEnd() {
+		p.clock.producers = slices.DeleteFunc(p.clock.producers, (*producerTime).writesDeadLetters)
+	}
 }

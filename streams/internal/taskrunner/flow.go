@@ -86,7 +86,7 @@ type Sink struct {
 	ID        string // short, and the same on all instances
 	Watermark WatermarkInputs
 	// Retimed is set if records may be behind the watermark: an upstream processor may have changed their
-	// timestamps, or they are late records or dead letters.
+	// timestamps, or they are late records.
 	Retimed bool
 }
 

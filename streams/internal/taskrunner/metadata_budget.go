@@ -206,7 +206,7 @@ func (t *Task) chooseMetadataEntries() (err error) {
 	}
 	if i.deadLetterSink != nil && !t.budget.reserve(deadLetterEntry) {
 		delete(t.metadata, deadLetterEntry)
-		omitted = append(omitted, "the watermark of dead letters, for which their readers wait")
+		omitted = append(omitted, "the watermark of dead letters")
 	}
 	for _, name := range ofIncompleteStores {
 		if !t.budget.reserve(name) {

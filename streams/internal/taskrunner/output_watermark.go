@@ -25,8 +25,8 @@ import (
 //     nothing more is written, and stands still if the upstream application has stopped.
 
 // watermarkHeaderKey names that header. Its value is text: the watermark in Unix milliseconds, a hash
-// of the topic, and an upstreamSink, separated by spaces. The hash exposes a header that another
-// program has copied to another topic.
+// of the topic, and an upstreamSink or a deadLetterWriterName, separated by spaces. The hash exposes a
+// header that another program has copied to another topic.
 const watermarkHeaderKey = "moldau.watermark"
 
 // WithoutWatermarkHeader returns the headers that the operators gave a record of an output topic.
@@ -72,8 +72,11 @@ type outputWriter struct {
 }
 
 func (i *Instance) newOutputWriter(topic string, sink *Sink) *outputWriter {
-	name := upstreamSink{application: i.config.Application, id: sink.ID, mayBeRetimed: sink.Retimed}
-	return &outputWriter{sink: sink, latest: &i.poller.latest, suffix: " " + topicHash(topic) + " " + name.String()}
+	name := upstreamSink{application: i.config.Application, id: sink.ID, mayBeRetimed: sink.Retimed}.String()
+	if sink == i.deadLetterSink {
+		name = deadLetterWriterName(i.config.Application)
+	}
+	return &outputWriter{sink: sink, latest: &i.poller.latest, suffix: " " + topicHash(topic) + " " + name}
 }
 
 func topicHash(topic string) string { return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(topic))) }
@@ -114,15 +117,19 @@ func (t *Task) stripWatermarkHeader(in *Input) {
 		return
 	}
 	watermark, err := strconv.ParseInt(parts[0], 10, 64)
-	sink, ok := parseUpstreamSink(parts[2])
-	if !ok || err != nil {
+	if err != nil {
 		return
 	}
-	i := t.worker.instance
-	isOwn := sink.application == i.config.Application
-	if isOwn && (sink.id == deadLetterSinkID || i.plan.feedsItself(in.source.Flow)) {
-		in.clock.current = nil // the batch may have begun with the records of another sink
-		return                 // the watermark would wait for itself
+	if isDeadLetterWriter(parts[2]) {
+		t.followDeadLetterWriter(in, parts[2], moldau.Timestamp(watermark))
+		return
+	}
+	sink, ok := parseUpstreamSink(parts[2])
+	if !ok {
+		return
+	}
+	if i := t.worker.instance; sink.application == i.config.Application && i.plan.feedsItself(in.source.Flow) {
+		return // the watermark would wait for itself
 	}
 	if in.clock.hasAppendTime && !in.source.Flow.ExtractsTimestamps {
 		// The broker has replaced the timestamps, and its own are in order. The sink may be known from

@@ -43,13 +43,12 @@ type producerTime struct {
 	// records' own timestamps as if an ordinary producer had sent them. The partition has the lower
 	// of the two.
 	mayChangeTimestamps bool
-	needsOrdinaryTime   bool // that second time is kept even while no record advances it
 	isOmitted           bool // the last commit had no room for its entry
 
 	// Wall-clock times:
 	confirmedAt moldau.Timestamp // when the producer was last seen at the confirmed time
 	lastAt      moldau.Timestamp // when the last record was processed
-	heardAt     moldau.Timestamp // of the last batch or upstream watermark
+	heardAt     moldau.Timestamp // of the last batch or upstream watermark; for dead letters, the last advance
 }
 
 // jumpRun describes a series of records that are ahead of their expected time by more than

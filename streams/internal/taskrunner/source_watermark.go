@@ -117,8 +117,6 @@ func (p *inputPartition) upstreamProducer(sink upstreamSink, now moldau.Timestam
 		// The records therefore advance the time of the ordinary producers, which is a second
 		// limit.
 		upstream.mayChangeTimestamps = true
-		// Dead letters are rare. The time of the last one must not hold back other output in the partition.
-		upstream.needsOrdinaryTime = sink.id != deadLetterSinkID || p.source.Flow.ExtractsTimestamps
 		p.producer(ordinaryProducers, now)
 	}
 	return upstream
@@ -148,9 +146,7 @@ type partitionTimes struct {
 // times returns the lowest times among the partition's producers.
 func (p *inputPartition) times() partitionTimes {
 	limit := maxWatermark
-	// The watermark of dead letters is maxWatermark if this application ignores it.
-	hasTime := func(t *producerTime) bool { return t.name == ordinaryProducers || t.confirmed != maxWatermark }
-	if !slices.ContainsFunc(p.clock.producers, hasTime) {
+	if len(p.clock.producers) == 0 {
 		limit = moldau.NoTimestamp
 	}
 	if p.clock.unknownWriters > 0 {
@@ -242,6 +238,7 @@ func (t *Task) followSource(p *inputPartition, s *progressSnapshot) {
 	}
 	// A producer is known to be quiet once the task has read all that is readable.
 	if p.position >= progress.LastStable {
+		t.forgetStalledDeadLetterWriters(p, s)
 		t.forgetQuietProducers(p, s)
 	}
 	// The watermark that an upstream application has committed holds only after all its earlier
@@ -266,9 +263,8 @@ func (t *Task) forgetQuietProducers(p *inputPartition, s *progressSnapshot) {
 	// Silence counts only while this instance could see all partitions.
 	noOutageSince := moldau.Timestamp(s.noOutageSince.UnixMilli())
 	// The time of the ordinary producers also tracks the records whose timestamps may have changed.
-	needsOrdinaryTime := slices.ContainsFunc(p.clock.producers, func(producer *producerTime) bool {
-		return producer.needsOrdinaryTime
-	})
+	mayChangeTimestamps := func(producer *producerTime) bool { return producer.mayChangeTimestamps }
+	needsOrdinaryTime := slices.ContainsFunc(p.clock.producers, mayChangeTimestamps)
 	p.clock.producers = slices.DeleteFunc(p.clock.producers, func(producer *producerTime) bool {
 		quiet := saturate.Millis(newest - max(producer.heardAt, noOutageSince))
 		upstream, isPolled := s.upstream[producer.name]
@@ -332,7 +328,11 @@ func (p *inputPartition) addClockEntries(to entries) {
 		return
 	}
 	for _, producer := range p.clock.producers {
-		if !producer.isOmitted {
+		switch {
+		case producer.isOmitted:
+		case producer.writesDeadLetters(): // earlier versions take this for the time of the ordinary producers
+			to[producerEntryPrefix+producer.name] = times.confirmed
+		default:
 			to[producerEntryPrefix+producer.name] = producer.confirmed
 		}
 	}
@@ -352,6 +352,8 @@ func (t *Task) restoreClock(p *inputPartition, from entries) {
 	for name, at := range from.withPrefix(producerEntryPrefix) {
 		if sink, ok := parseUpstreamSink(name); ok {
 			p.upstreamProducer(sink, now).confirmed = at
+		} else if isDeadLetterWriter(name) {
+			p.producer(name, now).confirmed = at
 		} else {
 			p.producer(ordinaryProducers, now).confirmed = at
 		}

@@ -109,9 +109,6 @@ func (u *upstreamPoll) followWriters(ctx context.Context, offsets []committedOff
 func (u *upstreamPoll) progressOf(
 	ctx context.Context, sink upstreamSink, reached moldau.Timestamp, isDirect bool,
 ) upstreamProgress {
-	if sink.id == deadLetterSinkID && u.readsOwnOutput(ctx, sink.application) {
-		return upstreamProgress{watermark: maxWatermark} // only the timestamps of the records then count
-	}
 	offsets := u.offsetsOf(ctx, sink.application)
 	if !offsets.isComplete {
 		return upstreamProgress{watermark: moldau.NoTimestamp, pending: true}
@@ -258,7 +255,7 @@ func (s upstreamSink) inputsIn(offsets []committedOffset) (inputs []committedOff
 	for _, o := range offsets {
 		_, writesSink := o.entries[sinkEntry(s.id)]
 		exists = exists || writesSink
-		if s.id == deadLetterSinkID || o.entries[dependentSinksEntry]&sinkBit(s.id) != 0 {
+		if o.entries[dependentSinksEntry]&sinkBit(s.id) != 0 {
 			inputs = append(inputs, o)
 		}
 	}
@@ -273,9 +270,8 @@ func (s upstreamSink) watermarkIn(offsets []committedOffset) moldau.Timestamp {
 	name := sinkEntry(s.id)
 	lowest := maxTimestamp
 	for _, o := range offsets {
-		// Any task may write dead letters, even if its version commits no watermark for them.
-		if _, ok := o.entries[name]; ok || s.id == deadLetterSinkID {
-			lowest = min(lowest, o.entries.get(name))
+		if at, ok := o.entries[name]; ok {
+			lowest = min(lowest, at)
 		}
 	}
 	if lowest == maxTimestamp {
