@@ -87,7 +87,8 @@ func (pp *progressPoller) run(ctx context.Context) error {
 		}
 		// The pause is as long as the poll took, up to the busy interval, so that slow brokers get
 		// fewer polls.
-		minDelay := max(minPollInterval, min(pp.instance.now().Sub(begun), pp.busyInterval()))
+		took := pp.instance.now().Sub(begun)
+		minDelay := max(minPollInterval, min(took, pp.busyInterval()))
 		if err != nil {
 			minDelay = max(minDelay, pp.busyInterval())
 		} else {
@@ -101,7 +102,8 @@ func (pp *progressPoller) run(ctx context.Context) error {
 				w.wakeUp()
 			}
 		}
-		if !pp.awaitNextPoll(ctx, minDelay) {
+		// Two polls that each wait for an unreachable upstream group must fit in maxObservationGap.
+		if !pp.awaitNextPoll(ctx, minDelay, idlePollInterval-took) {
 			return nil
 		}
 	}
@@ -111,8 +113,9 @@ func (pp *progressPoller) busyInterval() time.Duration {
 	return min(pp.instance.config.CommitInterval/2, maxBusyPollInterval)
 }
 
-// awaitNextPoll waits for at least minDelay. It returns false if ctx is done.
-func (pp *progressPoller) awaitNextPoll(ctx context.Context, minDelay time.Duration) bool {
+// awaitNextPoll waits for at least minDelay, and otherwise at most maxDelay. It returns false if ctx is
+// done.
+func (pp *progressPoller) awaitNextPoll(ctx context.Context, minDelay, maxDelay time.Duration) bool {
 	begun := pp.instance.now()
 	urgent := pp.instance.config.Bounded
 	timer := time.NewTimer(idlePollInterval)
@@ -122,7 +125,7 @@ func (pp *progressPoller) awaitNextPoll(ctx context.Context, minDelay time.Durat
 		if urgent {
 			delay = min(delay, pp.busyInterval())
 		} else {
-			delay = min(max(delay, pp.busyInterval()), idlePollInterval)
+			delay = min(max(delay, pp.busyInterval()), maxDelay)
 		}
 		timer.Reset(max(delay, minDelay) - pp.instance.now().Sub(begun))
 		select {

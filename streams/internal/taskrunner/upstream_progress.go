@@ -4,6 +4,7 @@ import (
 	"context"
 	"hash/crc32"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -49,8 +50,13 @@ func (in upstreamInputs) hasReachedEndsOf(other upstreamInputs) bool {
 	return true
 }
 
-// upstreamTimeout limits each request about another application.
-const upstreamTimeout = time.Second
+const (
+	// upstreamTimeout limits the requests for the offsets of all direct writers together, and each
+	// further request about another application.
+	upstreamTimeout = time.Second
+	// maxUpstreamRequests limits the concurrent requests for offsets.
+	maxUpstreamRequests = 32
+)
 
 // upstreamPoll follows the applications upstream of this one during one poll. A denied request
 // repeats with each poll, so only the first of any kind is logged.
@@ -77,8 +83,22 @@ func (pp *progressPoller) fetchUpstreamProgress(ctx context.Context, own []commi
 		sinks:           make(map[string]upstreamProgress),
 		offsets:         make(map[string]upstreamOffsets),
 	}
+	poll.fetchOffsets(ctx, writingApplications(own))
 	poll.followWriters(ctx, own, true /* isDirect */)
 	return poll.sinks
+}
+
+// writingApplications returns the applications whose sinks write the partitions of the given offsets.
+func writingApplications(offsets []committedOffset) (applications []string) {
+	for _, o := range offsets {
+		for name := range o.entries.withPrefix(producerEntryPrefix) {
+			if sink, isSink := parseUpstreamSink(name); isSink {
+				applications = append(applications, sink.application)
+			}
+		}
+	}
+	slices.Sort(applications)
+	return slices.Compact(applications)
 }
 
 // followWriters adds the sinks that write the partitions of the given offsets to u.sinks. isDirect
@@ -143,22 +163,40 @@ func (p *Plan) extractsTimestamps() bool {
 
 // offsetsOf fetches the offsets of an application, once per poll.
 func (u *upstreamPoll) offsetsOf(ctx context.Context, application string) upstreamOffsets {
-	if offsets, ok := u.offsets[application]; ok {
-		return offsets
+	if _, ok := u.offsets[application]; !ok {
+		u.fetchOffsets(ctx, []string{application})
 	}
+	return u.offsets[application]
+}
+
+// fetchOffsets adds the applications to u.offsets. The requests are concurrent and share a deadline,
+// because a poll that exceeds maxObservationGap keeps all partitions from becoming idle.
+func (u *upstreamPoll) fetchOffsets(ctx context.Context, applications []string) {
 	limited, cancel := context.WithTimeout(ctx, upstreamTimeout)
 	defer cancel()
-	all, err := u.instance.cluster.AllOffsets(limited, application)
-	offsets := upstreamOffsets{err: err}
-	if err == nil {
-		offsets.current, offsets.isComplete = offsetsOfNewestTopology(decodeOffsets(all))
-	} else if isPermanentError(ctx, err) && !u.loggedUpstream {
-		u.loggedUpstream = true
-		u.instance.log("cannot read the offsets of an upstream application, so its outages cannot be told from idle "+
-			"input; allow this application to describe that group", err, "upstream", application)
+	results := make([]upstreamOffsets, len(applications))
+	slots := make(chan struct{}, maxUpstreamRequests)
+	var requests sync.WaitGroup
+	for n, application := range applications {
+		slots <- struct{}{}
+		requests.Go(func() {
+			defer func() { <-slots }()
+			all, err := u.instance.cluster.AllOffsets(limited, application)
+			results[n].err = err
+			if err == nil {
+				results[n].current, results[n].isComplete = offsetsOfNewestTopology(decodeOffsets(all))
+			}
+		})
 	}
-	u.offsets[application] = offsets
-	return offsets
+	requests.Wait()
+	for n, application := range applications {
+		u.offsets[application] = results[n]
+		if err := results[n].err; isPermanentError(ctx, err) && !u.loggedUpstream {
+			u.loggedUpstream = true
+			u.instance.log("cannot read the offsets of an upstream application, so its outages cannot be told from "+
+				"idle input; allow this application to describe that group", err, "upstream", application)
+		}
+	}
 }
 
 // isPermanentError reports whether a request has failed for another reason than a transient one or
