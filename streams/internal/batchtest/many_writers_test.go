@@ -73,3 +73,24 @@ func TestOutageOfOneOfManyUpstreamApplications(t *testing.T) {
 		}
 	}
 }
+
+// The name of this writer would never fit in the reader's offset metadata.
+func TestWriterWithAnOverlongIDCountsAsAnOrdinaryProducer(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	writer := r.startApplication(strings.Repeat("w", 5000), 1, copyPlan(t, "other", "in"))
+	var log strings.Builder
+	config := textConfig()
+	config.Logger = logtest.To(func(msg string, _ error) { fmt.Fprintln(&log, msg) })
+	r.start(1, finalCounts(t, byKey).Plan(), config)
+	r.put("other", 0, minute(0), "a")
+	writer.settle()
+	r.settle()
+	r.instances[0].restart()
+	r.putMinutes(1, 1, 2, 2)
+	r.advance(2 * idleTimeout)
+	r.expectCounted(3)
+	if !strings.Contains(log.String(), "ID is too long") {
+		t.Errorf("the log does not report the writer:\n%s", &log)
+	}
+}

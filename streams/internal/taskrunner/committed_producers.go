@@ -19,8 +19,25 @@ import (
 // for three applications whose IDs are as long as a topic name, and a few small entries.
 const minProducerBytes = 882
 
-var errTooManyWriters = errors.New("the partition does not become idle, and after a restart holds the watermark " +
-	"until each of them has written again; give them shorter IDs or separate topics")
+// maxWriterNameBytes limits the name in a watermark header, so that its entry fits in minProducerBytes.
+// An application that never got an entry would hold the partition forever.
+const maxWriterNameBytes = 800
+
+var (
+	errTooManyWriters = errors.New("the partition does not become idle, and after a restart or a rebalance holds " +
+		"the watermark until each of them has written again; give them shorter IDs or separate topics")
+	errLongWriterName = errors.New("its records may be dropped as late; give it a shorter ID")
+)
+
+// logLongWriterName reports, once for p, a watermark header that exceeds maxWriterNameBytes.
+func (t *Task) logLongWriterName(p *inputPartition, name string) {
+	if p.clock.loggedLongName {
+		return
+	}
+	p.clock.loggedLongName = true
+	t.worker.instance.log("ignoring the watermark of an upstream application whose ID is too long", errLongWriterName,
+		"topic", p.queue.Topic, "partition", p.queue.Partition, "upstream", name[:maxWriterNameBytes])
+}
 
 // fitProducerEntries decides which producers of p the next commit names.
 func (t *Task) fitProducerEntries(p *inputPartition) {

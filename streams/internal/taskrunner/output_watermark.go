@@ -120,6 +120,10 @@ func (t *Task) stripWatermarkHeader(in *Input) {
 	if err != nil {
 		return
 	}
+	if len(parts[2]) > maxWriterNameBytes {
+		t.logLongWriterName(in.inputPartition, parts[2])
+		return
+	}
 	if isDeadLetterWriter(parts[2]) {
 		t.followDeadLetterWriter(in, parts[2], moldau.Timestamp(watermark))
 		return

@@ -47,6 +47,7 @@ type sourceClock struct {
 	unknownWriters int
 	heldAt         moldau.Timestamp
 	loggedOmitted  bool // a commit without room for all producers has been reported
+	loggedLongName bool // so has a writer whose name is too long
 	// batchStart is the base offset of the current batch. hasBatchStart is set once the record with
 	// that offset has been read. Compaction may have removed it.
 	batchStart    moldau.Offset
