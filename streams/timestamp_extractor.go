@@ -23,9 +23,10 @@ func (s Stream[K, V]) WithTimestampExtractor(f func(K, V) time.Time) Stream[K, V
 // tombstones included, with its headers and its timestamp in the topic. partitionTime is the highest
 // timestamp that precedes the record in its partition, or the Unix epoch (ST-3).
 //
-// A result that is derived from partitionTime must not confirm an outlier. If the two are within a
-// second and not yet confirmed, f is therefore called again with an earlier partitionTime. That
-// second result affects only the watermark.
+// f must be pure, because it may be called twice for a record. A result that is derived from
+// partitionTime must not confirm an outlier. If the two are within a second and not yet confirmed,
+// as for the second record of a burst, f is therefore called again with an earlier partitionTime.
+// That second result affects only the watermark, and a panic in that call is ignored.
 func (s Stream[K, V]) WithRecordTimestampExtractor(
 	f func(r Record[K, V], partitionTime time.Time) time.Time,
 ) Stream[K, V] {

@@ -146,3 +146,22 @@ func TestExtractorThatRaisesTimestampsToThePartitionTime(t *testing.T) {
 	r.putValues("in", "1 2 32 3 4 5")
 	r.expectCounted(2 + 3)
 }
+
+// "01" repeats the time of its predecessor. Only the second call for it has an earlier partition time.
+func TestPanicInTheSecondCallOfAnExtractorFailsNoRecord(t *testing.T) {
+	t.Parallel()
+	checkRepetition := func(r streams.Record[string, string], partitionTime time.Time) time.Time {
+		at := minuteInValue(r.Key, r.Value)
+		if r.Value == "01" && at.After(partitionTime) {
+			panic("the repetition is ahead of its partition")
+		}
+		return at
+	}
+	b := streams.NewBuilder()
+	writeFinalCounts(byKey(textSource(b, "in").WithRecordTimestampExtractor(checkRepetition)))
+	r := newTextRun(t, 1)
+	r.start(1, build(t, b).Plan(), textConfig())
+	r.putValues("in", "1 01 2 3 3")
+	r.expectCounted(3)
+	r.expectAll(5)
+}

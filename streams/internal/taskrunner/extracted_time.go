@@ -25,11 +25,24 @@ func (in *Input) ExtractTime(extract func(partitionTime moldau.Timestamp) moldau
 	if !isCloseTo(at, partitionTime) || isCloseTo(partitionTime, confirmed) {
 		return at
 	}
-	in.ownTime = extract(confirmed)
+	in.ownTime = extractAgain(extract, confirmed, at)
 	if in.ownTime != at && isCloseTo(in.ownTime, confirmed) { // the result just follows the argument
 		in.ownTime = moldau.NoTimestamp
 	}
 	return at
+}
+
+// extractAgain returns first, the result of the first call, if extract panics. The record must not fail
+// for an argument that is not its partition time. It must count too, or the time might never be confirmed.
+func extractAgain(
+	extract func(moldau.Timestamp) moldau.Timestamp, confirmed, first moldau.Timestamp,
+) (at moldau.Timestamp) {
+	defer func() {
+		if recover() != nil {
+			at = first
+		}
+	}()
+	return extract(confirmed)
 }
 
 func isCloseTo(a, b moldau.Timestamp) bool { return max(a, b)-min(a, b) <= maxClockSkew }
