@@ -2,6 +2,7 @@ package streams
 
 import (
 	"fmt"
+	"reflect"
 
 	"github.com/moldau/moldau/streams/internal/storequery"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
@@ -9,21 +10,29 @@ import (
 
 // writeCheck makes queries by key fail once a processor has stored a key that they would look for in
 // another partition. It never stops the task, because a processor may store any keys.
-type writeCheck struct {
-	*keyPlacement
+type writeCheck[K any] struct {
+	*keyPlacement[K]
 	store     string
 	hasFailed bool
 }
 
-// openWriteCheck returns the check of a store that processor uses, or nil if there is none.
-func openWriteCheck(t *taskrunner.Task, processor *node, s *storeSpec) *writeCheck {
-	type writes struct{ store *storeSpec }
-	return taskrunner.Once(t, writes{s}, func() *writeCheck {
-		placement := openKeyPlacement(t, processor.querySources[s])
+// openWriteCheck returns the check of a store that processor uses, or nil if there is none. K is the
+// store's key type or any.
+func openWriteCheck[K any](t *taskrunner.Task, processor *node, s *storeSpec) *writeCheck[K] {
+	type writes struct {
+		store *storeSpec
+		keys  reflect.Type
+	}
+	return taskrunner.Once(t, writes{s, reflect.TypeFor[K]()}, func() *writeCheck[K] {
+		sources := processor.querySources[s]
+		if len(sources) == 0 || hasUncheckedSource(sources) {
+			return nil
+		}
+		placement := openKeyPlacement[K](t, sources[0])
 		if placement == nil {
 			return nil
 		}
-		return &writeCheck{keyPlacement: placement, store: s.name}
+		return &writeCheck[K]{keyPlacement: placement, store: s.name}
 	})
 }
 
@@ -31,12 +40,12 @@ func openWriteCheck(t *taskrunner.Task, processor *node, s *storeSpec) *writeChe
 // stores.
 func checkStoresOfProcessor(t *taskrunner.Task, processor *node) error {
 	for s := range processor.querySources {
-		c := openWriteCheck(t, processor, s)
+		c := openWriteCheck[any](t, processor, s)
 		if c == nil {
 			continue
 		}
 		err := sampleStoredKeys(t, s, s.query.keys, func(key any) error {
-			c.check(key)
+			c.checkKey(key)
 			return nil
 		})
 		if err != nil {
@@ -46,14 +55,11 @@ func checkStoresOfProcessor(t *taskrunner.Task, processor *node) error {
 	return nil
 }
 
-// checkWrittenKey checks a key unless c is nil.
-func checkWrittenKey[K any](c *writeCheck, key K) {
-	if c != nil && !c.hasFailed {
-		c.check(key)
+// checkKey checks a stored key unless c is nil.
+func (c *writeCheck[K]) checkKey(key K) {
+	if c == nil || c.hasFailed {
+		return
 	}
-}
-
-func (c *writeCheck) check(key any) {
 	partition, isElsewhere := c.findOtherPartition(key)
 	if !isElsewhere {
 		return

@@ -31,6 +31,8 @@ type keyLocator[K any] struct {
 	inTask         bool             // a task uses it, so it records encoding errors in unknown
 	function       func(K, int) int // the user's partitioner, if it takes a K
 	buf            []byte
+	// awaitsChoice makes an unknown encoding an error until a task has chosen the fallback for it.
+	awaitsChoice bool
 }
 
 // unknownEncodings holds each serde.ErrUnknownEncoding that a task of the instance has seen. That
@@ -136,6 +138,9 @@ func (l *keyLocator[K]) encode(key K) (encoded []byte, err error) {
 	}
 	if err == nil {
 		encoded, err = l.encodeWith(l.keys, key)
+		if l.awaitsChoice && errors.Is(err, serde.ErrUnknownEncoding) {
+			return nil, err
+		}
 	}
 	if err == nil || errors.Is(err, serde.ErrTemporary) {
 		return encoded, err

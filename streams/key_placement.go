@@ -1,10 +1,13 @@
 package streams
 
 import (
+	"errors"
 	"reflect"
 	"slices"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
+	"github.com/moldau/moldau/streams/serde"
 )
 
 // keySources returns the sources that determine the partitions of the keys that the nodes emit. It
@@ -36,49 +39,70 @@ func (n *node) asRunnerSource() taskrunner.Source {
 	return taskrunner.Source{Topic: n.topic, Pattern: n.sourceSettings.pattern, Internal: n.hasInternalTopic}
 }
 
-// keyPlacement tells whether a key that a processor has chosen belongs to the processor's task.
-type keyPlacement struct {
-	task       *taskrunner.Task
-	source     *node
-	locator    *keyLocator[any]
-	partitions int32
+// placementPause is how long a keyPlacement locates no keys after its serde could not get a schema, in
+// milliseconds. Each attempt may wait for a registry.
+const placementPause moldau.Timestamp = 60_000
+
+// keyPlacement tells whether a key that a processor has chosen belongs to the processor's task. K is
+// the source's key type or any.
+type keyPlacement[K any] struct {
+	task        *taskrunner.Task
+	source      *node
+	locator     *keyLocator[K]
+	partitions  int32
+	pausedUntil moldau.Timestamp
 }
 
-// openKeyPlacement returns nil if the keys of the sources are not checked or cannot be misplaced.
-// The sources must be partitioned alike.
-func openKeyPlacement(t *taskrunner.Task, sources []*node) *keyPlacement {
-	if len(sources) == 0 || hasUncheckedSource(sources) {
-		return nil
-	}
-	source := sources[0]
+// openKeyPlacement returns nil if the task can have no misplaced keys of source.
+func openKeyPlacement[K any](t *taskrunner.Task, source *node) *keyPlacement[K] {
 	partitions := t.SourcePartitionCount(source.asRunnerSource())
-	if partitions <= 1 {
+	ownsAllKeys := partitions == 1 && t.ID.Partition == 0
+	if partitions == 0 || ownsAllKeys {
 		return nil
 	}
-	return &keyPlacement{task: t, source: source, locator: openKeyLocator[any](t, source), partitions: partitions}
+	// A processor may use a key before the producers have registered its schema. That must not
+	// commit the tasks to the fallback serde, so this is not openKeyLocator.
+	locator := newKeyLocator[K](source, t.Application(), t.Shared())
+	locator.awaitsChoice = true
+	return &keyPlacement[K]{task: t, source: source, locator: locator, partitions: partitions}
 }
 
 // findOtherPartition returns the partition of key, and whether that is known to belong to another
 // task. The source's serde and partitioner need not accept every key that a processor makes up, so
 // their errors and panics are ignored.
-func (p *keyPlacement) findOtherPartition(key any) (partition int32, ok bool) {
-	key = p.withoutAddedWindows(key)
+func (p *keyPlacement[K]) findOtherPartition(key K) (partition int32, ok bool) {
 	// A record with a null key has the zero value, and may be in any partition.
-	if key == nil || reflect.ValueOf(key).IsZero() {
+	if isZeroKey(key) || p.task.Now() < p.pausedUntil {
 		return 0, false
 	}
 	err := taskrunner.Try(func() (err error) {
 		partition, err = p.locator.partitionOf(key, p.partitions)
 		return err
 	})
-	return partition, err == nil && partition != p.task.ID.Partition
+	if err == nil && partition == p.task.ID.Partition {
+		return partition, false
+	}
+	if errors.Is(err, serde.ErrTemporary) || errors.Is(err, serde.ErrUnknownEncoding) {
+		p.pausedUntil = p.task.Now() + placementPause
+	}
+	if err != nil {
+		return 0, false
+	}
+	encoded, err := p.locator.encode(key)
+	isEmpty := err == nil && len(encoded) == 0 // librdkafka treats an empty key as null
+	return partition, !isEmpty
 }
 
-// withoutAddedWindows returns the key of the source from which aggregations have made key.
-func (p *keyPlacement) withoutAddedWindows(key any) any {
+func isZeroKey[K any](key K) bool {
+	v := reflect.ValueOf(key)
+	return !v.IsValid() || v.IsZero()
+}
+
+// withoutAddedWindows returns the key of the source n from which aggregations have made key.
+func (n *node) withoutAddedWindows(key any) any {
 	w, isWindowed := key.(windowedKey)
-	if !isWindowed || reflect.TypeOf(key) == p.source.sourceSettings.keys.valueType() {
+	if !isWindowed || reflect.TypeOf(key) == n.sourceSettings.keys.valueType() {
 		return key
 	}
-	return p.withoutAddedWindows(w.innerKey())
+	return n.withoutAddedWindows(w.innerKey())
 }

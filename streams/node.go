@@ -50,10 +50,10 @@ type node struct {
 	storesMappedRows bool // it is a Filter or MapTable whose own store keeps the previous row after a skip
 
 	// Its keys.
-	rekeyed          bool      // an operator by key repartitions its output
-	displacesKeys    bool      // it changes the keys, or reads a topic that is partitioned by something else
-	keyCheck         *keyCheck // verifies the partitions of the keys that it emits; may be nil
-	skipsLookupCheck bool      // it is a processor with SkipKeyCheck
+	rekeyed       bool      // an operator by key repartitions its output
+	displacesKeys bool      // it changes the keys, or reads a topic that is partitioned by something else
+	keyCheck      *keyCheck // verifies the partitions of the keys that it emits; may be nil
+	skipsKeyCheck bool      // it is a processor with SkipKeyCheck
 	// querySources has the queryable stores that it writes, each with the sources of its keys. Those
 	// are nil if the keys may be in any partition.
 	querySources map[*storeSpec][]*node

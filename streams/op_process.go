@@ -221,7 +221,7 @@ func addProcessorNode[K, V any](s Stream[K, V], prefix string, opts []ProcessOpt
 	o := parseOptions(opts)
 	n := s.b.addNode(processorNode, prefix, o)
 	n.isUserProcessor = true
-	n.skipsLookupCheck = o.skipKeyCheck
+	n.skipsKeyCheck = o.skipKeyCheck
 	return n, func() {
 		for _, used := range o.stores {
 			used.connectTo(s.b, n)

@@ -29,7 +29,7 @@ type TableView[K, V any] struct {
 	// refresh runs before each read. For a Table, it sets the time by which rows count as expired.
 	// For a GlobalTable, it evicts the cached rows that have changed.
 	refresh   func()
-	check     *lookupCheck // nil if the keys of lookups are not checked
+	check     func(K) error // nil if the keys of lookups are not checked
 	copyKey   func(K) K
 	copyValue func(V) V
 }
@@ -50,7 +50,7 @@ func (t Table[K, V]) Open(c AnyContext) *TableView[K, V] {
 	v := &TableView[K, V]{
 		reader:    t.openReader(task),
 		refresh:   func() { *readTime = c.readTime() },
-		check:     openLookupCheck(task, processor, t.out.node, store.name),
+		check:     openLookupCheck[K](task, processor, t.out.node, store.name),
 		copyKey:   copier[K](),
 		copyValue: copier[V](),
 	}
@@ -95,7 +95,7 @@ func (v *TableView[K, V]) checkAbsent(key K) error {
 	if v.check == nil {
 		return nil
 	}
-	return v.check.checkAbsent(key)
+	return v.check(key)
 }
 
 // All iterates over the rows, like KeyValueHandle.All.

@@ -50,7 +50,7 @@ func (s KeyValueStore[K, V]) Open(c AnyContext) *KeyValueHandle[K, V] {
 	}
 	handle := s.open(t, n)
 	handle.context = c
-	handle.check = openWriteCheck(t, n, s.store)
+	handle.check = openWriteCheck[K](t, n, s.store)
 	return handle
 }
 
@@ -79,7 +79,7 @@ type KeyValueHandle[K, V any] struct {
 	context AnyContext // nil for the deadlines of timers
 	cache   *entryCache[K, V]
 	expiry  *rowExpiry[K, V] // nil without a time to live
-	check   *writeCheck      // may be nil
+	check   *writeCheck[K]   // may be nil
 }
 
 // setReadTime makes the next read skip the entries that have expired by the timestamp of the
@@ -120,7 +120,7 @@ func (h *KeyValueHandle[K, V]) set(key K, value V, present bool) error {
 		return err
 	}
 	if present && !entry.present {
-		checkWrittenKey(h.check, key)
+		h.check.checkKey(key)
 	}
 	ts := changelogTimestamp(h.task)
 	if present && h.context != nil {

@@ -16,9 +16,9 @@ import (
 type timedStore[K, V any] struct {
 	spanCache[K, V]
 	copyKey  func(K) K
-	check    *writeCheck // may be nil
-	late     *lateReads  // counts the reads and writes that reach into what the watermark has deleted
-	operator string      // that late reads are counted for: the first processor that opened the store
+	check    *writeCheck[K] // may be nil
+	late     *lateReads     // counts the reads and writes that reach into what the watermark has deleted
+	operator string         // that late reads are counted for: the first processor that opened the store
 }
 
 // openTimedStore returns the task's instance of store s, which all its processors share. It returns
@@ -39,7 +39,7 @@ func openTimedStore[K, V any](
 		rows := t.Store(s.name)
 		store := &timedStore[K, V]{
 			copyKey:  copier[K](),
-			check:    openWriteCheck(t, n, s),
+			check:    openWriteCheck[K](t, n, s),
 			late:     taskLateReads(t),
 			operator: n.name,
 			spanCache: spanCache[K, V]{
@@ -118,7 +118,7 @@ func (s *timedStore[K, V]) put(key K, start, end moldau.Timestamp, value V, now 
 		return nil
 	}
 	if !found {
-		checkWrittenKey(s.check, key)
+		s.check.checkKey(key)
 	}
 	if end < s.visibleFrom() {
 		s.late.count(s.operator, now)

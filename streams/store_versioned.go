@@ -51,7 +51,7 @@ func (s VersionedStore[K, V]) Open(c AnyContext) *VersionedHandle[K, V] {
 		context:   c,
 		retention: s.spec.retention,
 		cache:     openVersionCache(t, n, s.spec, s.keys, s.values),
-		check:     openWriteCheck(t, n, s.spec.latest),
+		check:     openWriteCheck[K](t, n, s.spec.latest),
 		copyKey:   copier[K](),
 		copyValue: copier[V](),
 	}
@@ -72,7 +72,7 @@ type VersionedHandle[K, V any] struct {
 	context   AnyContext
 	retention moldau.Timestamp
 	cache     *versionCache[K, V]
-	check     *writeCheck // may be nil
+	check     *writeCheck[K] // may be nil
 	copyKey   func(K) K
 	copyValue func(V) V
 }
@@ -117,7 +117,7 @@ func (h *VersionedHandle[K, V]) put(key K, value Opt[V], ts moldau.Timestamp) (o
 		return false, err
 	}
 	if value.ok && !row.present {
-		checkWrittenKey(h.check, key)
+		h.check.checkKey(key)
 	}
 	isLatest, err := h.cache.updateHistory(row, value, ts)
 	if isLatest {
