@@ -37,8 +37,8 @@ type queryOptions struct {
 func AllowStale() QueryOption { return QueryOption{func(o *queryOptions) { o.allowStale = true }} }
 
 // InPartition reads only one partition of the store. A lookup by key needs it, and fails without it,
-// if the key does not determine the partition. That is so if a processor's input was rekeyed, if the
-// processor stores other keys than those of its input, or if the store's inputs are not co-partitioned.
+// if the key does not determine the partition. That is so if a processor stores keys of other
+// partitions, or if the inputs of a table are not co-partitioned.
 func InPartition(partition int32) QueryOption {
 	return QueryOption{func(o *queryOptions) { o.partition = Some(partition) }}
 }

@@ -115,11 +115,12 @@ func (t *Topology) queryableStore(name string) (*storeSpec, error) {
 type storeQuery struct {
 	queryFormat // with bound serdes
 	queryOptions
-	app      *App
-	spec     *storeSpec
-	versions serde.Serde[Opt[any]] // of the history; nil unless the store is versioned
-	sources  []*node               // those whose keys the store has; nil if its keys may be in any partition
-	global   bool                  // the store belongs to a GlobalTable
+	app       *App
+	spec      *storeSpec
+	versions  serde.Serde[Opt[any]] // of the history; nil unless the store is versioned
+	sources   []*node               // those by which a key is located; empty if it may be in any partition
+	isChecked bool                  // the store has a writeCheck
+	global    bool                  // the store belongs to a GlobalTable
 }
 
 // bind returns a query for the store spec of app, with the serdes bound to the store's changelog.
@@ -141,6 +142,7 @@ func (f *queryFormat) bind(app *App, spec *storeSpec, o queryOptions) *storeQuer
 		if sources, isWriter := n.querySources[spec]; isWriter {
 			q.global = n.global
 			q.sources = sources
+			q.isChecked = slices.Contains(n.checkedStores, spec)
 		}
 	}
 	return q
@@ -171,16 +173,21 @@ func (q *storeQuery) partitionOf(i *taskrunner.Instance, key any) (int32, error)
 	case q.global:
 		return 0, nil
 	}
-	n, err := q.keyPartitionCount(i)
-	if err != nil || n == 1 {
+	tasks, err := i.PartitionCount(q.spec.name)
+	if err != nil || tasks == 1 {
 		return 0, err
 	}
-	source := q.sources[0]
-	// A task leaves an error in this instance-wide map if it finds a key of the store in another
-	// partition than the computed one. A lookup could then miss its key.
-	if err, ok := i.Shared().Load(misplacedStore{q.spec.name}); ok {
-		return 0, fmt.Errorf("look up a key in store %s: %w", q.spec.name, err.(error))
+	n, err := q.keyPartitionCount(i, tasks)
+	if err != nil {
+		return 0, err
 	}
+	if err := q.findMisplacedKey(i); err != nil {
+		return 0, fmt.Errorf("look up a key in store %s: %w", q.spec.name, err)
+	}
+	if n == 1 {
+		return 0, nil
+	}
+	source := q.sources[0]
 	partition, err := newKeyLocator[any](source, q.app.config.ApplicationID, i.Shared()).partitionOf(key, n)
 	if errors.Is(err, serde.ErrUnknownEncoding) || errors.Is(err, serde.ErrTemporary) {
 		err = fmt.Errorf("%w: %w", ErrStoreUnavailable, err) // the producers may not have started yet
@@ -192,13 +199,22 @@ func (q *storeQuery) partitionOf(i *taskrunner.Instance, key any) (int32, error)
 	return partition, nil
 }
 
+// findMisplacedKey returns an error if a task has found a key of the store in another partition than
+// the computed one. A lookup could then miss its key.
+func (q *storeQuery) findMisplacedKey(i *taskrunner.Instance) error {
+	// A misplaced input key also fails the writeCheck, but this error has the cause and the remedy.
+	if err, ok := i.Shared().Load(misplacedStore{q.spec.name}); ok {
+		return err.(error)
+	}
+	if !q.isChecked {
+		return nil
+	}
+	return findMisplacedWrite(i, q.spec.name, q.sources[0])
+}
+
 // keyPartitionCount returns the number of partitions over which the store's keys are spread. It returns
 // an error unless all sources would place a key in the same one.
-func (q *storeQuery) keyPartitionCount(i *taskrunner.Instance) (int32, error) {
-	tasks, err := i.PartitionCount(q.spec.name)
-	if err != nil || tasks == 1 {
-		return tasks, err
-	}
+func (q *storeQuery) keyPartitionCount(i *taskrunner.Instance, tasks int32) (int32, error) {
 	refuse := func(cause string) error {
 		return fmt.Errorf("%w: the keys of store %s %s, so the query must name the partition",
 			storequery.ErrInvalid, q.spec.name, cause)

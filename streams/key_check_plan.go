@@ -105,6 +105,7 @@ func planKeyChecks(nodes []*node) {
 	for _, n := range nodes {
 		n.keyCheck = nil
 		n.querySources = make(map[*storeSpec][]*node)
+		n.checkedStores = nil
 	}
 	owned := storesByOwner(nodes)
 	for _, n := range nodes {
@@ -115,31 +116,32 @@ func planKeyChecks(nodes []*node) {
 	}
 }
 
-// planQueryRouting sets querySources in the nodes that write s.
+// planQueryRouting sets querySources and checkedStores in the nodes that may write s.
 func planQueryRouting(s *storeSpec, owner *node, nodes []*node) {
 	if s.query == nil {
 		return
 	}
 	keyType := s.query.keys.valueType()
-	hasOtherKeys := func(source *node) bool { return source.sourceSettings.keys.valueType() != keyType }
-	writers := []*node{owner}
-	var sources []*node
-	if owner.isUserProcessor {
-		writers = filterNodes(nodes, func(n *node) bool { return slices.Contains(n.stores, s) })
-		var inputs []*node
-		for _, n := range writers {
-			inputs = append(inputs, n.parentsWithoutDetours()...)
-		}
-		sources = keySources(inputs...)
-		if slices.ContainsFunc(sources, hasOtherKeys) {
-			sources = nil
-		}
-	} else {
+	hasStoreKeys := func(n *node) bool { return n.isPlacedByKey() && n.sourceSettings.keys.valueType() == keyType }
+	if !owner.isUserProcessor {
 		// The keys of a table's sources can differ only by windows, which do not affect the partition.
-		sources = slices.DeleteFunc(keySources(owner), hasOtherKeys)
+		owner.querySources[s] = filterNodes(keySources(owner), hasStoreKeys)
+		return
 	}
-	for _, n := range writers {
-		n.querySources[s] = sources
+	// Build cannot tell which processors write the store, or with which keys. So queries go by the
+	// nearest source with the store's key type, and tasks check each new key against that source.
+	inputs := func(n *node) []*node { return slices.Concat(n.parentsWithoutDetours(), n.joinedWith) }
+	candidates := filterNodes(reachable(inputs, owner), hasStoreKeys)
+	if len(candidates) == 0 {
+		return
+	}
+	processors := filterNodes(nodes, func(n *node) bool { return slices.Contains(n.stores, s) })
+	isChecked := !slices.ContainsFunc(processors, func(n *node) bool { return n.skipsKeyCheck })
+	for _, n := range processors {
+		n.querySources[s] = candidates[:1]
+		if isChecked {
+			n.checkedStores = append(n.checkedStores, s)
+		}
 	}
 }
 

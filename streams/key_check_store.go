@@ -3,6 +3,7 @@ package streams
 import (
 	"fmt"
 	"reflect"
+	"slices"
 
 	"github.com/moldau/moldau/streams/internal/storequery"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
@@ -24,11 +25,10 @@ func openWriteCheck[K any](t *taskrunner.Task, processor *node, s *storeSpec) *w
 		keys  reflect.Type
 	}
 	return taskrunner.Once(t, writes{s, reflect.TypeFor[K]()}, func() *writeCheck[K] {
-		sources := processor.querySources[s]
-		if len(sources) == 0 || hasUncheckedSource(sources) {
+		if !slices.Contains(processor.checkedStores, s) {
 			return nil
 		}
-		placement := openKeyPlacement[K](t, sources[0])
+		placement := openKeyPlacement[K](t, processor.querySources[s][0])
 		if placement == nil {
 			return nil
 		}
@@ -39,7 +39,7 @@ func openWriteCheck[K any](t *taskrunner.Task, processor *node, s *storeSpec) *w
 // checkStoresOfProcessor checks the first keys that earlier runs have left in the processor's own
 // stores.
 func checkStoresOfProcessor(t *taskrunner.Task, processor *node) error {
-	for s := range processor.querySources {
+	for _, s := range processor.checkedStores {
 		c := openWriteCheck[any](t, processor, s)
 		if c == nil {
 			continue
@@ -65,8 +65,37 @@ func (c *writeCheck[K]) checkKey(key K) {
 		return
 	}
 	c.hasFailed = true
-	err := fmt.Errorf("%w: key %.100q is stored in partition %d instead of %d, so the query must name the partition; "+
-		"a processor stores other keys than those of its input, or topic %s is not partitioned as declared",
-		storequery.ErrInvalid, fmt.Sprint(key), c.task.ID.Partition, partition, c.source.topic)
-	c.task.Shared().LoadOrStore(misplacedStore{c.store}, err)
+	evidence := fmt.Sprintf("key %.100q is stored in partition %d instead of %d",
+		fmt.Sprint(key), c.task.ID.Partition, partition)
+	c.task.Shared().LoadOrStore(misplacedWrite{c.store}, misplacedWriteError(evidence, c.source))
+	c.task.SetFinding(writeFindingName(c.store, c.source), 1)
+}
+
+// misplacedWrite is the key under which Instance.Shared holds the error of a store's writeCheck.
+type misplacedWrite struct{ store string }
+
+// findMisplacedWrite returns an error if the writeCheck of a store has failed in any instance.
+func findMisplacedWrite(i *taskrunner.Instance, store string, source *node) error {
+	if err, ok := i.Shared().Load(misplacedWrite{store}); ok {
+		return err.(error)
+	}
+	isFound, err := i.HasCommittedFinding(store, writeFindingName(store, source))
+	if isFound {
+		return misplacedWriteError("a task has stored a key of another partition", source)
+	}
+	return err
+}
+
+// writeFindingName includes how the source is declared, so that a finding ceases to count when a
+// remedy changes that.
+func writeFindingName(store string, source *node) string {
+	p := source.partitioner
+	return fmt.Sprintf("misplaced write to %s, %s %d %t", store, source.topic, p.keyHash(), p.isFunction())
+}
+
+func misplacedWriteError(evidence string, source *node) error {
+	return fmt.Errorf("%w: %s, so the query must name the partition; a processor stores other keys than those of "+
+		"topic %s, or that topic is not partitioned as declared (exception: if no query asks for such keys, give "+
+		"the processor SkipKeyCheck)",
+		storequery.ErrInvalid, evidence, source.topic)
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// keySources returns the sources that determine the partitions of the keys that the nodes emit. It
+// keySources returns the sources that determine the partitions of the keys that n emits. It
 // returns nil if some of those keys may be in any partition.
-func keySources(nodes ...*node) []*node {
+func keySources(n *node) []*node {
 	inputsWithSameKeys := func(n *node) []*node {
 		if n.isUserProcessor { // the tables that it reads may have any keys
 			return n.parentsWithoutDetours()
@@ -20,7 +20,7 @@ func keySources(nodes ...*node) []*node {
 		// The result of a foreign-key join has the keys of its left table, which is not a parent.
 		return slices.Concat(n.parentsWithoutDetours(), n.joinedWith)
 	}
-	upstream := reachable(inputsWithSameKeys, nodes...)
+	upstream := reachable(inputsWithSameKeys, n)
 	if slices.ContainsFunc(upstream, func(n *node) bool { return n.displacesKeys }) {
 		return nil
 	}

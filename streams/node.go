@@ -54,9 +54,10 @@ type node struct {
 	displacesKeys bool      // it changes the keys, or reads a topic that is partitioned by something else
 	keyCheck      *keyCheck // verifies the partitions of the keys that it emits; may be nil
 	skipsKeyCheck bool      // it is a processor with SkipKeyCheck
-	// querySources has the queryable stores that it writes, each with the sources of its keys. Those
-	// are nil if the keys may be in any partition.
-	querySources map[*storeSpec][]*node
+	// querySources has the queryable stores that it may write, each with the sources by which queries
+	// locate a key. There are none if the keys may be in any partition.
+	querySources  map[*storeSpec][]*node
+	checkedStores []*storeSpec // those of them that have a writeCheck
 
 	// Its use of event time. The durations are in milliseconds.
 	windowGrace            *moldau.Timestamp // from the end of its windows until they close; nil without windows

@@ -100,6 +100,7 @@ func HashPartitioner(h Hash) interface {
 // also differ in their partition counts. docs/develop/streams/tables.md describes the check.
 //
 // A processor with this option may look up keys of other partitions in a Table, where they are absent.
+// It may also put such keys in its own stores. Queries by key then miss those keys instead of failing.
 func SkipKeyCheck() interface {
 	SourceOption
 	TableSourceOption

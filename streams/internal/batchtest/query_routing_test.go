@@ -24,7 +24,7 @@ type queriedStore struct {
 }
 
 // saveRows makes a processor store each record of the inputs under keyOf.
-func saveRows(keyOf func(string) string, inputs ...textStream) {
+func saveRows(keyOf func(string) string, inputs ...textStream) streams.KeyValueStore[string, string] {
 	store := streams.NewKeyValueStore("s", serde.String, serde.String)
 	p := textProcessor{process: func(c *textContext, r textRecord) error {
 		return store.Open(c).Put(keyOf(r.Key), r.Value)
@@ -32,6 +32,16 @@ func saveRows(keyOf func(string) string, inputs ...textStream) {
 	for _, in := range inputs {
 		p.addTo(in, streams.WithStores(store))
 	}
+	return store
+}
+
+// saveRowsAnd makes a processor store each record under its own key, and under a fixed one.
+func saveRowsAnd(fixedKey string, in textStream, opts ...streams.ProcessOption) {
+	store := streams.NewKeyValueStore("s", serde.String, serde.String)
+	p := textProcessor{process: func(c *textContext, r textRecord) error {
+		return errors.Join(store.Open(c).Put(r.Key, r.Value), store.Open(c).Put(fixedKey, r.Value))
+	}}
+	p.addTo(in, append(opts, streams.WithStores(store))...)
 }
 
 func storesOfProcessors() map[string]queriedStore {
@@ -40,6 +50,20 @@ func storesOfProcessors() map[string]queriedStore {
 	return map[string]queriedStore{
 		"input keys": {
 			add:      func(b *streams.Builder) { saveRows(sameKey, textSource(b, "in"), textSource(b, "other")) },
+			isRouted: true,
+		},
+		"bookkeeping key with SkipKeyCheck": {
+			add: func(b *streams.Builder) {
+				saveRowsAnd("a", textSource(b, "in"), streams.SkipKeyCheck())
+			},
+			isRouted: true,
+		},
+		"reader of a wider topic": {
+			add: func(b *streams.Builder) {
+				store := saveRows(sameKey, textSource(b, "in"))
+				reader := textProcessor{process: func(*textContext, textRecord) error { return nil }}
+				reader.addTo(textSource(b, "wide"), streams.WithStores(store))
+			},
 			isRouted: true,
 		},
 		"other keys": {add: func(b *streams.Builder) { saveRows(nextKey, textSource(b, "in")) }},
@@ -64,6 +88,13 @@ func storesBehindOperators() map[string]queriedStore {
 	first := func(a, _ string) string { return a }
 	return map[string]queriedStore{
 		"rekeyed": {add: func(b *streams.Builder) { saveRows(sameKey, streams.MapKeys(unchecked(b, "in"), nextKey)) }},
+		"mapped to the same keys": {
+			add:      func(b *streams.Builder) { saveRows(sameKey, streams.MapKeys(textSource(b, "in"), sameKey)) },
+			isRouted: true,
+		},
+		"shared with a single partition": {add: func(b *streams.Builder) {
+			saveRows(sameKey, textSource(b, "single"), textSource(b, "in"))
+		}},
 		"deduplicated": {add: func(b *streams.Builder) {
 			id := func(key, _ string) string { return "id" + key }
 			saveRows(sameKey, streams.Deduplicate(textSource(b, "in"), id, time.Hour))
@@ -111,7 +142,7 @@ func checkQueriesByKey(t *testing.T, store queriedStore) {
 	store.add(b)
 	topology := build(t, b)
 	c := moldautest.Start(t, moldautest.Topics(2, "in", "other", "out"), moldautest.Topics(3, "wide"),
-		moldautest.Config("group.initial.rebalance.delay.ms=0"))
+		moldautest.Topics(1, "single"), moldautest.Config("group.initial.rebalance.delay.ms=0"))
 	var records []*kgo.Record
 	for n := range lookedUpKeys {
 		key := []byte{byte('a' + n)}
@@ -120,33 +151,80 @@ func checkQueriesByKey(t *testing.T, store queriedStore) {
 		}
 	}
 	c.Produce(t, records...)
-	run := func() {
-		ctx, stop := context.WithCancel(t.Context())
-		apps, wait := startApps(ctx, t, topology, c, 1, (*streams.App).Run)
-		defer wait()
-		defer stop()
-		poll.Until(t, "the store has the rows, and lookups give the expected result", func() bool {
-			rows, err := countRows(apps[0], nil /* key */)
-			if err != nil || rows < lookedUpKeys {
+	hasExpectedResults := func(app *streams.App) bool {
+		rows, err := countRows(app, nil /* key */)
+		if err != nil || rows < lookedUpKeys {
+			return false
+		}
+		refused := 0
+		for n := range lookedUpKeys {
+			var key any = string(rune('a' + n))
+			found, err := countRows(app, &key)
+			switch {
+			case errors.Is(err, streams.ErrStoreUnavailable) || errors.Is(err, streams.ErrNotOwner):
+				return false
+			case !store.isRouted && strings.Contains(fmt.Sprint(err), "must name the partition"):
+				refused++
+			case found == 0:
+				t.Errorf("the lookup of %s has no rows and the error %v", key, err)
+				return true
+			}
+		}
+		return store.isRouted || refused == lookedUpKeys
+	}
+	runUntil(t, topology, c, "lookups give the expected result", hasExpectedResults)
+	runUntil(t, topology, c, "lookups give that result after a restart", hasExpectedResults)
+}
+
+// runUntil runs a new instance until isDone returns true.
+func runUntil(t *testing.T, topology *streams.Topology, c *moldautest.Cluster, what string,
+	isDone func(*streams.App) bool) {
+	ctx, stop := context.WithCancel(t.Context())
+	apps, wait := startApps(ctx, t, topology, c, 1, (*streams.App).Run)
+	defer wait()
+	defer stop()
+	poll.Until(t, what, func() bool { return isDone(apps[0]) })
+}
+
+// An instance that has not written the misplaced key must fail lookups too, with the most useful error.
+func TestLaterInstanceKnowsOfMisplacedKey(t *testing.T) {
+	t.Parallel()
+	const keys = 400 // the sample of a task does not reach the fixed key
+	for want, partitioner := range map[string]kgo.Partitioner{
+		"give the processor SkipKeyCheck":          kgo.StickyKeyPartitioner(nil),
+		"declare the partitioner of the producers": kgo.RoundRobinPartitioner(),
+	} {
+		b := streams.NewBuilder()
+		saveRowsAnd("last flush", textSource(b, "in"))
+		topology := build(t, b)
+		c := moldautest.Start(t, moldautest.Topics(2, "in"), moldautest.Config("group.initial.rebalance.delay.ms=0"))
+		var records []*kgo.Record
+		for n := range keys {
+			key := fmt.Append(nil, n)
+			records = append(records, &kgo.Record{Topic: "in", Key: key, Value: key})
+		}
+		producer := c.Client(t, kgo.RecordPartitioner(partitioner))
+		if err := producer.ProduceSync(t.Context(), records...).FirstErr(); err != nil {
+			t.Fatal(err)
+		}
+		hasAllRows := func(app *streams.App) bool {
+			rows, _ := countRows(app, nil /* key */)
+			return rows == keys+1
+		}
+		runUntil(t, topology, c, "the store has all rows", hasAllRows)
+		var err error
+		runUntil(t, topology, c, "a lookup has a result", func(app *streams.App) bool {
+			if !hasAllRows(app) {
 				return false
 			}
-			for n := range lookedUpKeys {
-				var key any = string(rune('a' + n))
-				found, err := countRows(apps[0], &key)
-				if errors.Is(err, streams.ErrStoreUnavailable) || errors.Is(err, streams.ErrNotOwner) {
-					return false
-				}
-				isRefused := strings.Contains(fmt.Sprint(err), "must name the partition")
-				if (store.isRouted && found == 0) || (!store.isRouted && !isRefused) {
-					t.Errorf("the lookup of %s has %d rows and the error %v", key, found, err)
-					break
-				}
-			}
-			return true
+			var key any = "0"
+			_, err = countRows(app, &key)
+			return !errors.Is(err, streams.ErrStoreUnavailable) && !errors.Is(err, streams.ErrNotOwner)
 		})
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("got the error %v, want one with %q", err, want)
+		}
 	}
-	run()
-	run() // the tasks now get the keys from their stores
 }
 
 // countRows reads store s as the HTTP handler does. It counts distinct keys.

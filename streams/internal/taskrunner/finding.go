@@ -2,6 +2,7 @@ package taskrunner
 
 import (
 	"errors"
+	"fmt"
 
 	"github.com/moldau/moldau"
 )
@@ -19,16 +20,31 @@ func (t *Task) Finding(name string) (value int64, ok bool) {
 	return int64(*entry), true
 }
 
-// SetFinding commits a value, which must not be negative, with the current record. The task must be
-// open.
+// SetFinding commits a value, which must not be negative, with the task's next commit.
 func (t *Task) SetFinding(name string, value int64) {
 	entry := hashedEntry(findingEntryPrefix, name)
-	if !t.budget.reserveOptional(entry) {
+	isOpening := t.budget == nil
+	if !isOpening && !t.budget.reserveOptional(entry) {
 		t.Warn("offset metadata has no room for the result of a check, so a restart forgets it",
 			errors.New("split the sub-topology with Repartition"), "check", name)
 		return
 	}
 	*t.metadataEntry(entry) = moldau.Timestamp(value)
+	t.commitNeeded = true
+	if isOpening {
+		t.unusedEntries[entry] = true // makes it an optional entry
+	}
+}
+
+// HasCommittedFinding reports whether any task with the store had committed a finding when the group's
+// offsets were last polled.
+func (i *Instance) HasCommittedFinding(store, name string) (bool, error) {
+	latest := i.poller.latest.Load()
+	if latest == nil {
+		return false, fmt.Errorf("%w: the instance has not read the group's offsets yet", ErrStoreUnavailable)
+	}
+	_, sub := i.plan.findStore(store)
+	return latest.highestEntry(sub, hashedEntry(findingEntryPrefix, name)) != moldau.NoTimestamp, nil
 }
 
 // DeleteFinding removes a value with the task's next commit.
