@@ -22,6 +22,7 @@ import (
 type fixture struct {
 	t         *testing.T
 	cluster   *memory.Cluster
+	spec      Spec
 	committed []CommittedEntry
 	outdated  []CommittedEntry // of an input that was removed and added back
 	rebuilds  atomic.Int64
@@ -33,7 +34,7 @@ type fixture struct {
 var changelog = moldau.TopicPartition{Topic: "rows"}
 
 func newFixture(t *testing.T) *fixture {
-	f := &fixture{t: t, cluster: memory.New()}
+	f := &fixture{t: t, cluster: memory.New(), spec: Spec{Name: changelog.Topic, Changelog: true}}
 	f.check(f.cluster.CreateTopics(t.Context(), []cluster.Topic{{Name: changelog.Topic, Partitions: 1}}))
 	return f
 }
@@ -61,7 +62,7 @@ func (f *fixture) newStore(engine state.Engine) *Store {
 			return func(ID) [][]CommittedEntry { return [][]CommittedEntry{f.outdated, f.committed} }, nil
 		},
 	})
-	return m.Store(Spec{Name: changelog.Topic, Changelog: true}, 0)
+	return m.Store(f.spec, 0)
 }
 
 func (f *fixture) restore(engine state.Engine) (*Store, error) {

@@ -352,7 +352,8 @@ func (s *standbyStore) prepare(ctx context.Context, c checkpoint, bounds cluster
 		s.withinAt.Store(nil)
 	}
 	s.position = max(s.position, bounds.LogStart)
-	return s.expiry.deleteExpired(ctx, s.Store, bounds.LogStart)
+	// Only the checkpoint tells that the deleted records had expired.
+	return s.expiry.deleteExpired(ctx, s.Store, min(bounds.LogStart, c.start))
 }
 
 // awaitRefill reports that the store cannot follow its changelog. That is no warning, because a

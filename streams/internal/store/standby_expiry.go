@@ -49,10 +49,11 @@ func (e *standbyExpiry) observe(s *Store, r *record.Record) {
 
 // deleteExpired applies the deletions to the local database, and starts the span that observe
 // extends. A standby calls it before its first fetch, after errors and at intervals, each time
-// after it has reloaded the store's changelog position.
-func (e *standbyExpiry) deleteExpired(ctx context.Context, s *Store, logStart moldau.Offset) error {
+// after it has reloaded the store's changelog position. The records below neededFrom must have
+// expired or been written again.
+func (e *standbyExpiry) deleteExpired(ctx context.Context, s *Store, neededFrom moldau.Offset) error {
 	if s.spec.TimeSuffixLen > 0 {
-		e.deleteWindows(s, logStart)
+		e.deleteWindows(s, neededFrom)
 	}
 	// The scan reads the whole store, so it waits until there have been as many writes.
 	if s.spec.hasExpiryIndex() && e.written > e.live {
@@ -66,9 +67,9 @@ func (e *standbyExpiry) deleteExpired(ctx context.Context, s *Store, logStart mo
 	return s.flush(ctx)
 }
 
-// deleteWindows deletes the windows that are older than every record left in the changelog. The
-// active task truncates the changelog as windows expire.
-func (e *standbyExpiry) deleteWindows(s *Store, logStart moldau.Offset) {
+// deleteWindows deletes the windows that are older than every record from neededFrom on. The active
+// task advances that offset as windows expire.
+func (e *standbyExpiry) deleteWindows(s *Store, neededFrom moldau.Offset) {
 	if n := len(e.spans); n == 0 || s.position < e.spans[n-1].start { // the store is new or was cleared
 		e.spans = nil
 		e.coveredFrom = s.position
@@ -77,7 +78,7 @@ func (e *standbyExpiry) deleteWindows(s *Store, logStart moldau.Offset) {
 	if n := len(e.spans); n == 0 || s.position > e.spans[n-1].start {
 		e.spans = append(e.spans, changelogSpan{s.position, maxTimestamp})
 	}
-	for len(e.spans) > 1 && e.spans[1].start <= logStart {
+	for len(e.spans) > 1 && e.spans[1].start <= neededFrom {
 		e.spans = e.spans[1:]
 	}
 	if len(e.spans) > maxSpans { // merge the two neighbors that are shortest together
@@ -96,7 +97,7 @@ func (e *standbyExpiry) deleteWindows(s *Store, logStart moldau.Offset) {
 	}
 	// The times of the records below coveredFrom are unknown, so nothing is deleted while any
 	// remain.
-	if logStart < e.coveredFrom || earliest == maxTimestamp || earliest <= e.deletedBefore {
+	if neededFrom < e.coveredFrom || earliest == maxTimestamp || earliest <= e.deletedBefore {
 		return
 	}
 	e.deletedBefore = earliest

@@ -1,7 +1,9 @@
 package store
 
 import (
+	"encoding/binary"
 	"testing"
+	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/cluster"
@@ -66,5 +68,56 @@ func TestRowsThatIncludeTheDeletedRecordsAreRestored(t *testing.T) {
 	f.expect(behind, "abc", 0)
 	if _, err := f.restore(state.NewMemory()); !IsLostState(err) {
 		t.Errorf("Restore without local rows returned %v before the refill", err)
+	}
+}
+
+// newStandby returns a standby on engine, and a function that checks and polls it.
+func (f *fixture) newStandby(engine state.Engine) (standby *standbyStore, poll func()) {
+	standby = &standbyStore{Store: f.newStore(engine), changelog: changelog}
+	standbys := standby.manager.NewStandbys(0)
+	standbys.Fail = f.check
+	return standby, func() {
+		standby.checkAt = time.Time{}
+		standbys.pollAndRecover(f.t.Context(), []*standbyStore{standby})
+	}
+}
+
+func (f *fixture) expectRowCount(s *Store, want int) {
+	f.t.Helper()
+	got := 0
+	f.check(s.Each(nil, nil, func(_, _ []byte, _ moldau.Timestamp) (bool, error) {
+		got++
+		return true, nil
+	}))
+	if got != want {
+		f.t.Errorf("the store has %d rows, want %d", got, want)
+	}
+}
+
+func TestStandbyDeletesOnlyExpiredWindows(t *testing.T) {
+	for name, layout := range map[string]Spec{
+		"windows":               {TimeSuffixLen: 8},
+		"joins":                 {TimeSuffixLen: 8, SegmentInterval: 100},
+		"sessions and versions": {TimeSuffixLen: 16, SegmentInterval: 100},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t)
+			f.spec.TimeSuffixLen = layout.TimeSuffixLen
+			f.spec.SegmentInterval = layout.SegmentInterval
+			owner := state.NewMemory()
+			standby, poll := f.newStandby(state.NewMemory())
+			for _, at := range []uint64{1000, 2000} {
+				key := make([]byte, 1+layout.TimeSuffixLen)
+				binary.BigEndian.PutUint64(key[1:], at)
+				f.commit(owner, string(key))
+				poll()
+			}
+			f.deleteRecordsBefore(1)
+			poll()
+			f.expectRowCount(standby.Store, 2)
+			f.committed[1].Value = 1 // the start, once the first row has expired
+			poll()
+			f.expectRowCount(standby.Store, 1)
+		})
 	}
 }
