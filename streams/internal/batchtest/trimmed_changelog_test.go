@@ -149,3 +149,22 @@ func TestChangelogIsTrimmedDuringItsRefill(t *testing.T) {
 	r.settle()
 	r.expectRestored(trimmedRows, 0)
 }
+
+// Without transactions, only an offset commit tells an idle task that it has moved.
+func TestIdleTaskCommitsBeforeItRefills(t *testing.T) {
+	t.Parallel()
+	r := startTrimmedRun(t, false /* exactlyOnce */)
+	var hasCommitted atomic.Bool
+	r.cluster.Fail = func(request string, _ bool) error {
+		if strings.HasSuffix(request, "OffsetCommit") {
+			hasCommitted.Store(true)
+		}
+		if request == "Produce" && !hasCommitted.Load() {
+			t.Error("the refill has written rows before a commit")
+		}
+		return nil
+	}
+	r.owner.runner.PollLogStarts(t.Context())
+	r.settle()
+	r.expectRestored(trimmedRows, 0)
+}

@@ -19,8 +19,9 @@ import (
 
 // trimmed is the progress of the refill of a trimmed changelog.
 type trimmed struct {
-	start moldau.Offset // the changelog is needed from here once all rows are written
-	next  []byte        // the engine key of the next row, without the store's prefix
+	start    moldau.Offset // the changelog is needed from here once all rows are written
+	next     []byte        // the engine key of the next row, without the store's prefix
+	hasBegun bool          // ContinueRefill has made the task commit
 }
 
 // NoteLogStart starts a refill if the changelog, which starts at logStart, is trimmed. A refill that
@@ -49,10 +50,13 @@ func (s *Store) ContinueRefill(streamTime, now moldau.Timestamp) error {
 	if !s.pending.IsEmpty() {
 		return nil
 	}
-	// The marker after the store's last record may be deleted too. The position must pass it first,
-	// or the rows could not resume after a crash between the next commit and the write to the engine.
-	if s.position < s.trimmed.start {
-		s.setPosition(s.trimmed.start)
+	// The first commit has no rows. The group rejects it if the task has moved. Without transactions,
+	// nothing else keeps an idle former owner from writing old rows.
+	if !s.trimmed.hasBegun {
+		s.trimmed.hasBegun = true
+		// The marker after the store's last record may be deleted too. The position must pass it first,
+		// or the rows could not resume after a crash between the next commit and the write to the engine.
+		s.setPosition(max(s.position, s.trimmed.start))
 		return nil
 	}
 	defaultTime := s.defaultTime(streamTime, now)
