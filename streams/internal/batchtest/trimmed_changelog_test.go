@@ -7,11 +7,14 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/internal/cluster"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/state"
 )
 
@@ -167,4 +170,52 @@ func TestIdleTaskCommitsBeforeItRefills(t *testing.T) {
 	r.owner.runner.PollLogStarts(t.Context())
 	r.settle()
 	r.expectRestored(trimmedRows, 0)
+}
+
+// hungWrites is a cluster that does not respond to Produce while isHung is set.
+type hungWrites struct {
+	replicatedCluster
+	isHung atomic.Bool
+}
+
+func (c *hungWrites) Produce(ctx context.Context, id string, batches []cluster.Batch) ([]cluster.Appended, error) {
+	if c.isHung.Load() {
+		<-ctx.Done()
+	}
+	return c.Cluster.Produce(ctx, id, batches)
+}
+
+// The refill begins either at the shutdown, or a while before it.
+func TestShutdownReportsAnUnfinishedRefill(t *testing.T) {
+	t.Parallel()
+	b := streams.NewBuilder()
+	textSource(b, "other").ToTable(streams.Materialized("rows"))
+	plan := build(t, b).Plan()
+	for _, untilShutdown := range []time.Duration{0, 35 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newTextRun(t, 1)
+			r.put("other", 0, minute(1), "a")
+			config := textConfig()
+			config.InstanceID = "0"
+			config.Engine = state.NewMemory()
+			config.Workers = 1
+			config.CommitInterval = 100 * time.Millisecond
+			config.SessionTimeout = 10 * time.Second
+			c := &hungWrites{replicatedCluster: replicatedCluster{r.cluster}}
+			ctx, cancel := context.WithCancel(t.Context())
+			result := make(chan error, 1)
+			go func() { result <- taskrunner.New(c, plan, config).Run(ctx) }()
+			time.Sleep(2 * time.Second) // of simulated time
+			c.isHung.Store(true)
+			if err := c.DeleteRecords(ctx, []cluster.Position{cluster.At(rowsChangelog, 1)}); err != nil {
+				t.Error(err)
+			}
+			time.Sleep(untilShutdown)
+			cancel()
+			message := fmt.Sprint(<-result)
+			if !strings.Contains(message, "store rows") || !strings.Contains(message, "Keep the state directory") {
+				t.Errorf("Run returned %s after %v", message, untilShutdown)
+			}
+		})
+	}
 }

@@ -120,6 +120,9 @@ func (s *Store) noteRemaining(r *refill, found *record.Record) error {
 // NeedsRefill reports whether the task must call Refill before it uses the restored store.
 func (s *Store) NeedsRefill() bool { return s.refill != nil }
 
+// HasLostRecords is like NeedsRefill, but is false if the refill only empties the store.
+func (s *Store) HasLostRecords() bool { return s.refill != nil && !s.refill.discards }
+
 // Refill writes all rows of an open store to its changelog. It calls commit at the start, at
 // intervals and at the end. commit must flush the producer, and commit its records with the task's
 // old offsets and checkpoint. The changelog thus counts as incomplete until the task commits a new

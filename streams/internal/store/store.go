@@ -147,6 +147,7 @@ func (s *Store) Close() {
 // committed. consumed is the position of a store without a changelog: a number that grows with each
 // committed input record.
 func (s *Store) AdvancePosition(now moldau.Timestamp, consumed moldau.Offset) {
+	s.endRefill()
 	switch {
 	case s.globalTopic != "": // a task only reads it
 	case s.changelog == nil:

@@ -76,9 +76,16 @@ func (s *Store) ContinueRefill(streamTime, now moldau.Timestamp) error {
 		return err
 	}
 	s.start = max(s.start, s.trimmed.start)
+	return nil
+}
+
+// endRefill is called after a commit. It ends the refill if that commit has moved the start.
+func (s *Store) endRefill() {
+	if s.trimmed == nil || s.start < s.trimmed.start {
+		return
+	}
 	s.trimmed = nil
 	s.manager.config.Logger.Info("refilled the changelog", "store", s.spec.Name, "changelog", s.Changelog())
-	return nil
 }
 
 // resumeTrimmed restores a store whose changelog is trimmed, if its rows include the deleted records.

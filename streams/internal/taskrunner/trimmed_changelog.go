@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -135,4 +136,25 @@ func (t *Task) finishRefills() error {
 			return err
 		}
 	}
+}
+
+// checkRefillsFinished returns an error if a refill is unfinished at shutdown because of cause. It does
+// not wrap cause, because Run ignores a cancellation.
+func (w *Worker) checkRefillsFinished(cause error) error {
+	if cause == nil {
+		return nil
+	}
+	var unfinished []string
+	for _, t := range w.tasks {
+		for _, s := range t.stores {
+			if s.IsTrimmed() || s.HasLostRecords() {
+				unfinished = append(unfinished, fmt.Sprintf("store %s (changelog %v)", s.Spec().Name, s.Changelog()))
+			}
+		}
+	}
+	if len(unfinished) == 0 {
+		return nil
+	}
+	return fmt.Errorf("shutdown has interrupted the refill of %s: %s. Keep the state directory, which may have "+
+		"the only copy of the rows, and start this instance again", strings.Join(unfinished, ", "), cause.Error())
 }

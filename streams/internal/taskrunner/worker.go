@@ -127,6 +127,11 @@ func (w *Worker) run(ctx context.Context) error {
 	defer timer.Stop()
 	for {
 		busy, err := w.runOnce(w.instance.now())
+		if err != nil && ctx.Err() != nil {
+			if unfinished := w.checkRefillsFinished(err); unfinished != nil {
+				return errors.Join(unfinished, w.discardTasks())
+			}
+		}
 		if err != nil {
 			if err = w.recoverFrom(err); err != nil {
 				return err
@@ -149,6 +154,9 @@ func (w *Worker) drain() error {
 	w.purgeAt = 0 // purge now, because there may be no next owner to do it
 	w.recordFinalPositionSums()
 	err := w.commitBeforeClosing(w.tasks)
+	if unfinished := w.checkRefillsFinished(err); unfinished != nil {
+		return errors.Join(unfinished, w.discardTasks())
+	}
 	if err != nil && w.ctx.Err() == nil && isResolvedByReprocessing(err) {
 		w.instance.log("final commit was rejected", err)
 		err = nil
@@ -311,11 +319,12 @@ func (w *Worker) revokeTasks(assigned []TaskID) error {
 		w.member = m
 	}
 	mustClose := func(t *Task) bool { return !slices.Contains(assigned, t.ID) || t.hasOutdatedInputs() }
-	closing := slices.DeleteFunc(slices.Clone(w.tasks), func(t *Task) bool { return !mustClose(t) })
-	if len(closing) == 0 {
+	if !slices.ContainsFunc(w.tasks, mustClose) {
 		return nil
 	}
-	if err := w.commitBeforeClosing(closing); err != nil {
+	// A task that is only reopened keeps its rows, and resumes its refill.
+	revoked := slices.DeleteFunc(slices.Clone(w.tasks), func(t *Task) bool { return slices.Contains(assigned, t.ID) })
+	if err := w.commitBeforeClosing(revoked); err != nil {
 		return err
 	}
 	w.caches = nil
