@@ -75,4 +75,10 @@ func TestUpdateBoundsOnBroker(t *testing.T) {
 	known[0].LogStart = 1
 	known[0].LeaderEpoch--
 	check("another leader", 4)
+
+	requests.Store(0)
+	starts, err := c.LogStarts(t.Context(), append(partitions, moldau.TopicPartition{Topic: "a", Partition: 1}))
+	if len(starts) != len(partitions) || err == nil || requests.Load() != 1 {
+		t.Errorf("a leaderless partition: got the starts %v in %d requests; error %v", starts, requests.Load(), err)
+	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -11,6 +12,8 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/internal/cluster"
@@ -34,7 +37,9 @@ func startTrimmedRun(t *testing.T, exactlyOnce bool) trimmedRun {
 	b := streams.NewBuilder()
 	rows := textSource(b, "other").ToTable(streams.Materialized("rows"))
 	firstByte := func(_, row string) string { return row[:1] }
-	streams.JoinTable(textSource(b, "in"), rows, firstByte).To("out")
+	in := textSource(b, "in")
+	in.ToTable(streams.Materialized("lookups"))
+	streams.JoinTable(in, rows, firstByte).To("out")
 	config := textConfig()
 	config.ExactlyOnce = exactlyOnce
 	r := trimmedRun{textRun: newTextRun(t, 1)}
@@ -218,4 +223,38 @@ func TestShutdownReportsAnUnfinishedRefill(t *testing.T) {
 			}
 		})
 	}
+}
+
+// leaderlessLookups is a cluster that cannot list the log start offset of the store "lookups".
+type leaderlessLookups struct{ *instance }
+
+var lookupsChangelog = moldau.TopicPartition{Topic: application + "-lookups-changelog"}
+
+func (leaderlessLookups) Leader(p moldau.TopicPartition) ident.BrokerID {
+	if p == lookupsChangelog {
+		return ident.NoBroker
+	}
+	return 0
+}
+
+func (c leaderlessLookups) LogStarts(
+	ctx context.Context, of []moldau.TopicPartition,
+) (map[moldau.TopicPartition]moldau.Offset, error) {
+	if slices.Contains(of, lookupsChangelog) {
+		return nil, cluster.ErrorFor(errcode.LeaderNotAvailable, "list offsets")
+	}
+	return c.Cluster.LogStarts(ctx, of)
+}
+
+func TestLeaderlessChangelogHidesNoOther(t *testing.T) {
+	t.Parallel()
+	r := startTrimmedRun(t, true /* exactlyOnce */)
+	r.owner.check(r.owner.runner.Rebalance(r.owner.now()))
+	r.owner.kill()
+	runner := taskrunner.New(leaderlessLookups{r.owner}, r.owner.plan, r.owner.config)
+	r.owner.check(runner.StartManual(t.Context()))
+	r.owner.check(runner.RunUntilIdle(r.owner.now()))
+	r.trim()
+	r.owner.check(runner.Rebalance(r.owner.now()))
+	r.expectRestored(trimmedRows, 0)
 }

@@ -53,6 +53,9 @@ type Cluster interface {
 	// UpdateBounds is like Bounds for partitions whose earlier bounds are known. It needs fewer
 	// requests, because it keeps the known LogStart if the log seems only to have grown.
 	UpdateBounds(ctx context.Context, known []Bounds) ([]Bounds, error)
+	// LogStarts returns the log start offsets of partitions, with one request per leader. With an
+	// error, it returns those that it has got.
+	LogStarts(ctx context.Context, partitions []moldau.TopicPartition) (map[moldau.TopicPartition]moldau.Offset, error)
 
 	// Produce appends at most one batch per partition with acks=all. There is a result for each
 	// batch, in order, even with an error. A batch that got no response has a retriable code. With

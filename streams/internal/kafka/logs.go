@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -245,6 +246,18 @@ func (c *Cluster) UpdateBounds(ctx context.Context, known []cluster.Bounds) ([]c
 	return bounds, nil
 }
 
+// LogStarts sends one ListOffsets request to each leader.
+func (c *Cluster) LogStarts(
+	ctx context.Context, partitions []moldau.TopicPartition,
+) (map[moldau.TopicPartition]moldau.Offset, error) {
+	listed, err := c.listOffsets(ctx, partitions, earliest, readCommitted)
+	starts := make(map[moldau.TopicPartition]moldau.Offset, len(listed))
+	for p, start := range listed {
+		starts[p] = start.offset
+	}
+	return starts, err
+}
+
 // topicID returns the ID of a topic according to the last metadata.
 func (c *Cluster) topicID(topic string) ident.TopicID {
 	c.mu.Lock()
@@ -272,17 +285,19 @@ func (c *Cluster) listOffsets(
 		}
 		mu.Lock()
 		defer mu.Unlock()
+		var failed error
 		for _, t := range resp.Topics {
 			for _, p := range t.Partitions {
 				err := cluster.ErrorFor(errcode.Code(p.ErrorCode), "list offsets of %s-%d", t.Topic, p.Partition)
 				if err != nil {
-					return err
+					failed = cmp.Or(failed, err)
+					continue
 				}
 				partition := moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition}
 				offsets[partition] = listedOffset{moldau.Offset(p.Offset), ident.LeaderEpoch(p.LeaderEpoch)}
 			}
 		}
-		return nil
+		return failed
 	})
 }
 

@@ -2,10 +2,16 @@ package taskrunner
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // A changelog is trimmed if DeleteRecords or retention has removed records that its store needs. No
@@ -13,7 +19,10 @@ import (
 // rows, and refills the changelog while it keeps processing.
 
 // logStartPollInterval is how soon a running task notices that its changelog is trimmed.
-const logStartPollInterval = 5 * time.Second
+const logStartPollInterval = 30 * time.Second
+
+// logStarts has the log start offsets of changelogs.
+type logStarts map[moldau.TopicPartition]moldau.Offset
 
 // watchLogStarts calls PollLogStarts until ctx is done.
 func (i *Instance) watchLogStarts(ctx context.Context) {
@@ -22,55 +31,60 @@ func (i *Instance) watchLogStarts(ctx context.Context) {
 	}
 }
 
-// PollLogStarts tells the workers where the changelogs of their tasks start.
+// PollLogStarts tells the workers where the changelogs of their tasks start. It need not wake them,
+// because even an idle worker runs an iteration every few seconds.
 func (i *Instance) PollLogStarts(ctx context.Context) {
+	i.mu.Lock()
+	assigned := i.mu.assigned.Active
+	i.mu.Unlock()
+	starts, _ := i.fetchLogStarts(ctx, assigned) // the next poll asks for the missing ones again
 	for _, w := range i.workers {
-		w.mu.Lock()
-		assigned := w.mu.assigned
-		w.mu.Unlock()
-		if bounds := i.tryChangelogBounds(ctx, assigned); len(bounds) > 0 {
-			w.changelogBounds.Store(&bounds)
-			w.wakeUp()
-		}
+		w.logStarts.Store(&starts)
 	}
 }
 
-// tryChangelogBounds returns the bounds of the changelogs of tasks, or none if the request fails.
-func (i *Instance) tryChangelogBounds(ctx context.Context, tasks []TaskID) partitionBounds {
-	changelogs := i.changelogs(tasks)
-	if len(changelogs) == 0 {
-		return nil
+// fetchLogStarts returns where the changelogs of tasks start. With an error, it returns the offsets of
+// the leaders that have responded.
+func (i *Instance) fetchLogStarts(ctx context.Context, tasks []TaskID) (logStarts, error) {
+	byLeader := make(map[ident.BrokerID][]moldau.TopicPartition)
+	for _, p := range i.changelogs(tasks) {
+		leader := i.cluster.Leader(p)
+		byLeader[leader] = append(byLeader[leader], p)
 	}
 	ctx, cancel := context.WithTimeout(ctx, optionalRequestTimeout)
 	defer cancel()
-	all, err := i.cluster.Bounds(ctx, changelogs)
-	if err != nil {
-		return nil // the next poll tries again, or the next owner's restore checks the changelogs
+	groups := slices.Collect(maps.Values(byLeader))
+	results := make([]logStarts, len(groups))
+	errs := make([]error, len(groups))
+	var requests sync.WaitGroup
+	for n, group := range groups {
+		requests.Go(func() { results[n], errs[n] = i.cluster.LogStarts(ctx, group) })
 	}
-	bounds := make(partitionBounds)
-	for _, b := range all {
-		bounds[b.TopicPartition] = b
+	requests.Wait()
+	starts := make(logStarts)
+	for _, result := range results {
+		maps.Copy(starts, result)
 	}
-	return bounds
+	return starts, errors.Join(errs...)
 }
 
-// noteLogStarts starts a refill for each of the task's changelogs that bounds shows to be trimmed.
-func (t *Task) noteLogStarts(bounds partitionBounds) {
+// noteLogStarts starts a refill for each of the task's changelogs that starts shows to be trimmed.
+func (t *Task) noteLogStarts(starts logStarts) {
 	for _, s := range t.stores {
 		if s.Spec().Changelog {
-			s.NoteLogStart(bounds[s.Changelog()].LogStart)
+			s.NoteLogStart(starts[s.Changelog()])
 		}
 	}
 }
 
 // startRefills takes the result of PollLogStarts, and makes a commit due if a changelog is trimmed.
 func (w *Worker) startRefills() {
-	bounds := w.changelogBounds.Swap(nil)
-	if bounds == nil {
+	starts := w.logStarts.Swap(nil)
+	if starts == nil {
 		return
 	}
 	for _, t := range w.tasks {
-		t.noteLogStarts(*bounds)
+		t.noteLogStarts(*starts)
 		if slices.ContainsFunc(t.stores, (*Store).IsTrimmed) {
 			w.commitAt = time.Time{}
 		}
@@ -116,9 +130,13 @@ func (w *Worker) commitBeforeClosing(tasks []*Task) error {
 	for _, t := range tasks {
 		ids = append(ids, t.ID)
 	}
-	bounds := w.instance.tryChangelogBounds(w.ctx, ids)
+	starts, err := w.instance.fetchLogStarts(w.ctx, ids)
+	if err != nil {
+		w.instance.log("failed to check the changelogs of closing tasks for deleted records; "+
+			"keep the state directory until their next owners have restored them", err, "tasks", ids)
+	}
 	for _, t := range tasks {
-		t.noteLogStarts(bounds)
+		t.noteLogStarts(starts)
 		if err := t.finishRefills(); err != nil {
 			return err
 		}

@@ -40,8 +40,8 @@ type Worker struct {
 	pending       store.Pending     // what the stores have written since the last commit
 	caches        []registeredCache // of all tasks, sorted so that writes are in key order; nil if outdated
 
-	// changelogBounds has the result of Instance.PollLogStarts until the worker takes it.
-	changelogBounds atomic.Pointer[partitionBounds]
+	// logStarts has the result of Instance.PollLogStarts until the worker takes it.
+	logStarts atomic.Pointer[logStarts]
 
 	// The output topics.
 	topics        map[string]*Topic

@@ -262,6 +262,18 @@ func (c *Cluster) Bounds(ctx context.Context, partitions []moldau.TopicPartition
 	return all, err
 }
 
+// LogStarts returns the log start offsets of partitions.
+func (c *Cluster) LogStarts(
+	ctx context.Context, partitions []moldau.TopicPartition,
+) (map[moldau.TopicPartition]moldau.Offset, error) {
+	bounds, err := c.Bounds(ctx, partitions)
+	starts := make(map[moldau.TopicPartition]moldau.Offset)
+	for _, b := range bounds {
+		starts[b.TopicPartition] = b.LogStart
+	}
+	return starts, err
+}
+
 // UpdateBounds is like Bounds.
 func (c *Cluster) UpdateBounds(ctx context.Context, known []cluster.Bounds) ([]cluster.Bounds, error) {
 	return c.Bounds(ctx, cluster.PartitionsOf(known))
