@@ -27,6 +27,10 @@ const (
 	standbyIdleAfter    = 3 * time.Second
 	// standbyCheckInterval is the time between checks for a stale store and for expired entries.
 	standbyCheckInterval = 30 * time.Second
+	// standbyWaitInterval is the time between checks of a store that may not read its changelog yet.
+	standbyWaitInterval = 5 * time.Second
+	// standbyCheckpointTimeout is how long a hung group coordinator delays a check.
+	standbyCheckpointTimeout = 2 * time.Second
 	// caughtUpValidity is how long a standby counts as caught up after it was last seen to be.
 	caughtUpValidity = 5 * time.Second
 )
@@ -286,7 +290,7 @@ func (s *Standbys) check(
 		return ready, nil
 	}
 	// The checkpoints are fetched first, so that the bounds include their last records.
-	committed, err := s.manager.config.FetchCommitted(ctx)
+	committed, err := s.tryFetchCommitted(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -296,7 +300,7 @@ func (s *Standbys) check(
 	}
 	for n, store := range due {
 		// prepare retries its own requests. Only outdated bounds need another poll.
-		err := store.prepare(ctx, store.findCheckpoint(committed(store.ID())), bounds[n], now)
+		err := store.prepare(ctx, committed, bounds[n], now)
 		switch {
 		case cluster.CodeOf(err) == errcode.OffsetOutOfRange:
 			return nil, errStandbyRetry
@@ -304,6 +308,9 @@ func (s *Standbys) check(
 			// The store stays due for a check until the task's owner has refilled the changelog, or
 			// has committed without the lost records.
 			store.awaitRefill(bounds[n])
+			store.pollAt = s.manager.now().Add(standbyWaitInterval)
+		case errors.Is(err, errUnknownCheckpoint):
+			store.pollAt = s.manager.now().Add(standbyWaitInterval)
 		case err != nil:
 			return nil, err
 		default:
@@ -315,10 +322,30 @@ func (s *Standbys) check(
 	return ready, nil
 }
 
+// tryFetchCommitted returns nil if the group coordinator does not respond in time.
+func (s *Standbys) tryFetchCommitted(ctx context.Context) (Committed, error) {
+	ctx, cancel := context.WithTimeout(ctx, standbyCheckpointTimeout)
+	defer cancel()
+	committed, err := s.manager.config.FetchCommitted(ctx)
+	if cluster.IsRetriable(err) {
+		return nil, nil
+	}
+	return committed, err
+}
+
+var errUnknownCheckpoint = errors.New("the store cannot start over without its checkpoint")
+
 // prepare loads the store's position, and clears the store if it cannot resume from there. If it
-// would have to start over with a changelog that lacks records which c assumes, prepare returns that
-// error instead. The new rows would be incomplete, and the present ones may be the last copy.
-func (s *standbyStore) prepare(ctx context.Context, c checkpoint, bounds cluster.Bounds, now moldau.Timestamp) error {
+// would have to start over with a changelog that lacks records which its checkpoint assumes, prepare
+// returns that error instead. The new rows would be incomplete, and the present ones may be the last
+// copy. If committed is nil, the store can only resume, and no more of its windows expire.
+func (s *standbyStore) prepare(
+	ctx context.Context, committed Committed, bounds cluster.Bounds, now moldau.Timestamp,
+) error {
+	var c checkpoint
+	if committed != nil {
+		c = s.findCheckpoint(committed(s.ID()))
+	}
 	if err := s.loadPosition(); err != nil {
 		return err
 	}
@@ -330,6 +357,9 @@ func (s *standbyStore) prepare(ctx context.Context, c checkpoint, bounds cluster
 		return err
 	}
 	if !canResume || s.isStale {
+		if committed == nil {
+			return errUnknownCheckpoint
+		}
 		topic, err := s.manager.describe(ctx, bounds.Topic)
 		if err != nil {
 			return err

@@ -1,8 +1,10 @@
 package store
 
 import (
+	"context"
 	"encoding/binary"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -120,4 +122,39 @@ func TestStandbyDeletesOnlyExpiredWindows(t *testing.T) {
 			f.expectRowCount(standby.Store, 1)
 		})
 	}
+}
+
+func TestHungCoordinatorStopsOnlyNewStandbys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		owner, following := state.NewMemory(), state.NewMemory()
+		f.commit(owner, "a")
+		f.pollStandby(following)
+		f.commit(owner, "b")
+		for engine, want := range map[state.Engine]string{following: "ab", state.NewMemory(): ""} {
+			standby, poll := f.newStandby(engine)
+			standby.manager.config.FetchCommitted = func(ctx context.Context) (Committed, error) {
+				select {
+				case <-ctx.Done():
+				case <-time.After(time.Minute):
+				}
+				return nil, context.DeadlineExceeded
+			}
+			poll()
+			f.expect(engine, want, 0)
+		}
+	})
+}
+
+func TestWaitingStandbyBacksOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.commit(state.NewMemory(), "a", "b")
+		f.deleteRecordsBefore(1)
+		standby, poll := f.newStandby(state.NewMemory())
+		poll()
+		if wait := time.Until(standby.pollAt); wait <= standbyIdleInterval {
+			t.Errorf("the next check is in %v", wait)
+		}
+	})
 }
