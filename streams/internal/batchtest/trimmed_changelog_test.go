@@ -258,3 +258,32 @@ func TestLeaderlessChangelogHidesNoOther(t *testing.T) {
 	r.owner.check(runner.Rebalance(r.owner.now()))
 	r.expectRestored(trimmedRows, 0)
 }
+
+// A transaction of the refill is aborted. The local rows of the next attempt are then one commit behind,
+// like those of a standby.
+func TestRefillResumesAfterAnAbort(t *testing.T) {
+	t.Parallel()
+	r := startTrimmedRun(t, true /* exactlyOnce */)
+	intact := r.owner.config.Engine
+	kill := func() error {
+		r.owner.kill()
+		return context.Canceled
+	}
+	r.owner.runner.PollLogStarts(t.Context())
+	r.cluster.Fail = func(request string, done bool) error {
+		if request == "Produce" && done {
+			return kill()
+		}
+		return nil
+	}
+	if err := r.owner.runner.RunUntilIdle(r.owner.now()); !errors.Is(err, context.Canceled) {
+		t.Fatalf("the first attempt ended with %v", err)
+	}
+	r.afterCommit(3, kill)
+	if err := r.restartWith(intact); !errors.Is(err, context.Canceled) {
+		t.Fatalf("the second attempt ended with %v", err)
+	}
+	r.owner.check(r.restartWith(intact))
+	r.settle()
+	r.expectRestored(trimmedRows, 0)
+}

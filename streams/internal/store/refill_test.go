@@ -49,10 +49,19 @@ func (f *fixture) appendRows(keys ...string) {
 func (f *fixture) refill(engine state.Engine) {
 	f.t.Helper()
 	s, err := f.restore(engine)
-	if err != nil || !s.NeedsRefill() {
+	if err != nil || (!s.NeedsRefill() && !s.IsTrimmed()) {
 		f.t.Fatalf("Restore returned %v, and no refill is due", err)
 	}
 	p, pending := f.open(s)
+	if s.IsTrimmed() {
+		for s.IsTrimmed() {
+			f.check(s.ContinueRefill(moldau.NoTimestamp, now()))
+			_, err := p.Flush()
+			f.check(err)
+			f.commitCheckpoint(s, pending)
+		}
+		return
+	}
 	f.check(s.Refill(moldau.NoTimestamp, func() error {
 		rejected, err := p.Flush()
 		if len(rejected) > 0 {

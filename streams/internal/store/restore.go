@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/state"
@@ -86,10 +87,7 @@ func (s *Store) restoreOnce(
 	switch {
 	// The local rows are still the committed state, so they can replace the lost records.
 	case hasLostRecords && s.canRefill(committed, bounds, log.ID):
-		s.generation = committed.nextGeneration(now)
-		s.changelogID = log.ID
-		mismatch, _ := errors.AsType[*MismatchError](err)
-		return s.prepareRefill(ctx, bounds, &refill{cause: mismatch.cause, now: now})
+		return s.restoreFromRows(ctx, committed, bounds, log.ID, now, err)
 	case committed.isAccepted && (err == nil || hasLostRecords):
 		// The operator has run `moldau streams accept`, so the changelog counts as it is.
 		s.generation = committed.nextGeneration(now)
@@ -102,6 +100,35 @@ func (s *Store) restoreOnce(
 		s.generation = committed.nextGeneration(now)
 	}
 	return s.replayAndCheck(ctx, committed, bounds, now)
+}
+
+// restoreFromRows keeps local rows that are the committed state of a changelog with the loss that lost
+// describes. It prefers ContinueRefill to Refill, because the task keeps processing, and a standby that
+// follows those commits can take over.
+func (s *Store) restoreFromRows(
+	ctx context.Context, committed checkpoint, bounds cluster.Bounds, current ident.TopicID,
+	now moldau.Timestamp, lost error,
+) error {
+	err := s.checkRest(ctx, committed, bounds, now, lost)
+	if err != nil && !IsLostState(err) {
+		return err
+	}
+	isOnlyTrimmed := err == nil && !committed.isAccepted
+	s.changelogID = current
+	mismatch, _ := errors.AsType[*MismatchError](lost)
+	// Unlike a replay, this cannot change the rows, which may be the only copy.
+	if err := s.prepareRefill(ctx, bounds, &refill{cause: mismatch.cause, now: now}); err != nil {
+		return err
+	}
+	// Records after the checkpoint may need tombstones, which only Refill writes.
+	if !isOnlyTrimmed || s.last.end > committed.last.end {
+		s.generation = committed.nextGeneration(now)
+		return nil
+	}
+	s.refill = nil
+	s.last = committed.last
+	s.markTrimmed(committed, bounds)
+	return nil
 }
 
 // replayAndCheck replays the changelog, and returns an error if it has updates that the committed

@@ -93,6 +93,26 @@ func (s *Store) endRefill() {
 func (s *Store) resumeTrimmed(
 	ctx context.Context, committed checkpoint, bounds cluster.Bounds, now moldau.Timestamp, lost error,
 ) error {
+	if err := s.checkRest(ctx, committed, bounds, now, lost); err != nil {
+		return err
+	}
+	err := s.replayAndCheck(ctx, committed, bounds, now)
+	// The records after the checkpoint may be those of an interrupted Refill.
+	if errors.As(err, new(*MismatchError)) {
+		return lost
+	}
+	if err != nil {
+		return err
+	}
+	s.markTrimmed(committed, bounds)
+	return nil
+}
+
+// checkRest returns nil if the changelog lacks only its start, and the store can resume after that.
+// Otherwise it returns lost or another loss.
+func (s *Store) checkRest(
+	ctx context.Context, committed checkpoint, bounds cluster.Bounds, now moldau.Timestamp, lost error,
+) error {
 	canResume, err := s.canResume(ctx, bounds, now)
 	if err != nil {
 		return err
@@ -102,19 +122,12 @@ func (s *Store) resumeTrimmed(
 	}
 	rest := committed
 	rest.start = bounds.LogStart
-	if err := s.checkChangelog(ctx, rest, bounds, s.changelogID); err != nil {
-		return err
-	}
-	err = s.replayAndCheck(ctx, committed, bounds, now)
-	// The records after the checkpoint may be those of an interrupted Refill.
-	if errors.As(err, new(*MismatchError)) {
-		return lost
-	}
-	if err != nil {
-		return err
-	}
+	return s.checkChangelog(ctx, rest, bounds, s.changelogID)
+}
+
+// markTrimmed makes a restored store keep the committed start until ContinueRefill has written all rows.
+func (s *Store) markTrimmed(committed checkpoint, bounds cluster.Bounds) {
 	s.start = committed.start
 	s.purged = committed.start
 	s.NoteLogStart(bounds.LogStart)
-	return nil
 }

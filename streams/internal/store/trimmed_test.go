@@ -158,3 +158,25 @@ func TestWaitingStandbyBacksOff(t *testing.T) {
 		}
 	})
 }
+
+// Only Refill can remove records that follow the checkpoint.
+func TestRestartedOwnerRefillsWhileItRuns(t *testing.T) {
+	for _, hasLaterRecords := range []bool{false, true} {
+		f := newFixture(t)
+		f.exactlyOnce = true
+		owner := state.NewMemory()
+		f.commit(owner, "a", "b", "c")
+		f.deleteRecordsBefore(2)
+		if hasLaterRecords {
+			f.appendRows("a", "x")
+		}
+		s, err := f.restore(owner)
+		f.check(err)
+		if s.NeedsRefill() != hasLaterRecords || s.IsTrimmed() == hasLaterRecords {
+			t.Errorf("later records: %t, NeedsRefill: %t, IsTrimmed: %t",
+				hasLaterRecords, s.NeedsRefill(), s.IsTrimmed())
+		}
+		f.refill(owner)
+		f.expectRestored(state.NewMemory(), "abc")
+	}
+}
