@@ -152,25 +152,29 @@ func (h *KeyValueHandle[K, V]) set(key K, value V, present bool) error {
 //
 // A store without a time to live keeps it only in the cache and the changelog, from where it is
 // loaded if one is added. For a row that has left the cache, stream time is the closest value with
-// which the row cannot expire too early.
+// which the row cannot expire too early. Another record must not date such a write in the future,
+// because the broker would reject it.
 func (h *KeyValueHandle[K, V]) rowTime(entry *cacheEntry[K, V]) moldau.Timestamp {
 	ts := h.context.writeTime()
-	isTimeUnknown := h.expiry == nil && entry.time == 0
-	switch {
-	case !entry.present:
-		return ts
-	case isTimeUnknown:
-		return max(ts, h.task.StreamTime)
+	if entry.present {
+		ts = max(ts, entry.time)
 	}
-	return max(ts, entry.time)
+	if h.expiry != nil {
+		return ts
+	}
+	if entry.present && entry.time == 0 {
+		ts = max(ts, h.task.StreamTime)
+	}
+	limit := max(h.task.Present(), changelogTimestamp(h.task))
+	return min(ts, limit)
 }
 
 // changelogTimestamp returns the timestamp for a processor's store write: that of the current
-// record, or stream time if there is none.
+// record, or else stream time, unless that is in the future.
 func changelogTimestamp(t *taskrunner.Task) moldau.Timestamp {
 	t.AssertOpen() // panics on a write after the task has closed, as from a processor's Close
 	if t.In != nil {
 		return t.In.Time
 	}
-	return t.StreamTime
+	return min(t.StreamTime, t.Present())
 }

@@ -155,3 +155,70 @@ func TestAddedTimeToLiveIsReported(t *testing.T) {
 		}
 	}
 }
+
+// Brokers reject a changelog record that is more than an hour ahead of their clock.
+func TestFutureRecordDoesNotDateOtherRows(t *testing.T) {
+	t.Parallel()
+	const changelog = application + "-rows-changelog"
+	for _, kind := range []string{"written again", "written by Init", "refilled"} {
+		t.Run(kind, func(t *testing.T) {
+			seeds := false
+			r := newTextRun(t, generatedPartitions)
+			r.start(1, build(t, storeUser(&seeds)).Plan(), textConfig())
+			r.put("in", 0, minute(1), "put")
+			r.put("in", 0, fixedTime().AddDate(70, 0, 0), "other")
+			r.settle()
+			seeds = kind == "written by Init"
+			if kind == "refilled" {
+				r.cluster.DeleteTopic(changelog)
+			}
+			r.expectRestart()
+			if kind == "written again" {
+				r.put("in", 0, minute(2), "put")
+			}
+			r.put("in", 0, minute(2), "other")
+			r.settle()
+			r.expectNoFutureRecords(changelog)
+		})
+	}
+}
+
+func TestFutureRecordDoesNotDateWritesOfWallClockTimer(t *testing.T) {
+	t.Parallel()
+	store := streams.NewKeyValueStore("rows", serde.String, serde.String)
+	user := textProcessor{
+		init: func(c *textContext) error {
+			c.ScheduleWallClock(time.Minute, func(time.Time) error { return store.Open(c).Delete("row") })
+			return nil
+		},
+		process: func(c *textContext, r textRecord) error {
+			if r.Value != "put" {
+				return nil
+			}
+			return store.Open(c).Put("row", r.Value)
+		},
+	}
+	b := streams.NewBuilder()
+	user.addTo(textSource(b, "in"), streams.WithStores(store))
+	r := newTextRun(t, generatedPartitions)
+	r.start(1, build(t, b).Plan(), textConfig())
+	r.put("in", 0, minute(1), "put")
+	r.put("in", 0, fixedTime().AddDate(70, 0, 0), "other")
+	r.advance(time.Minute)
+	r.put("in", 0, minute(2), "other")
+	r.settle()
+	r.expectNoFutureRecords(application + "-rows-changelog")
+}
+
+func (r textRun) expectNoFutureRecords(topic string) {
+	r.t.Helper()
+	records := r.read(topic)
+	if len(records) == 0 {
+		r.t.Errorf("%s is empty", topic)
+	}
+	for _, one := range records {
+		if at := time.UnixMilli(int64(one.Timestamp)); at.After(fixedTime().Add(r.elapsed)) {
+			r.t.Errorf("%s has a record from %v", topic, at)
+		}
+	}
+}

@@ -179,12 +179,13 @@ func (s *Store) Refill(streamTime moldau.Timestamp, commit func() error) error {
 
 // defaultTime returns the timestamp with which a refill writes rows that have none. It is the stream
 // time, because a time to live that is added later counts from there. The wall clock is the
-// substitute, and is also used for windows, whose changelog may be subject to retention.
+// substitute, and is also used for windows, whose changelog may be subject to retention. It is
+// also the limit, because brokers reject records from the future.
 func (s *Store) defaultTime(streamTime, now moldau.Timestamp) moldau.Timestamp {
 	if streamTime == moldau.NoTimestamp || s.spec.TimeSuffixLen > 0 {
 		return now
 	}
-	return streamTime
+	return min(streamTime, now)
 }
 
 // rowRecord returns the changelog record of a local row.
