@@ -87,6 +87,8 @@ const (
 // makes the serde write them in the same way. It matters only if a schema declares a map field before
 // several nested messages. Without it, data that could be either of two messages is an
 // [AmbiguousTypeError], and the serde writes as with [MapEntriesSkipped].
+//
+// It also applies to the keys of repartition topics, because their bytes determine the partition.
 func MessageIndexes(e MapEntries) Option { return func(o *options) { o.mapEntries = e } }
 
 // MapEntriesOf returns the argument of [MessageIndexes] in opts. Applications do not need it.

@@ -240,3 +240,39 @@ func TestProtobufMessagesAfterAMap(t *testing.T) {
 		}
 	}
 }
+
+// The bytes of a key determine its partition, so they must be those of the external topic.
+func TestProtobufKeysFollowMessageIndexes(t *testing.T) {
+	t.Parallel()
+	fake, client := start(t)
+	const schema = `syntax = "proto3"; package acme;
+		message Order { map<string, string> labels = 1; message Line {} message Refund {} }`
+	fake.SeedSchema("users-key", 1, 1, sr.Schema{Schema: schema, Type: sr.TypeProtobuf})
+	compiler := protocompile.Compiler{Resolver: &protocompile.SourceResolver{
+		Accessor: protocompile.SourceAccessorFromMap(map[string]string{"order.proto": schema}),
+	}}
+	file := must(compiler.Compile(t.Context(), "order.proto"))[0]
+	line := file.FindDescriptorByName("acme.Order.Line").(protoreflect.MessageDescriptor)
+	alone := must(protobuf.Dynamic(client, line,
+		registry.UseLatest(),
+		registry.MessageIndexes(registry.MapEntriesCounted),
+		registry.Subject("users-key"),
+	))
+	union := must(registry.Union[proto.Message](alone))
+	const want = "\x00\x00\x00\x00\x01\x04\x00\x02"
+	for _, c := range []serde.Context{
+		{Topic: "users", Key: true},
+		{Topic: "users", Key: true, Locating: true},
+		{Topic: "app-repartition", Key: true, Usage: serde.Repartition},
+	} {
+		written := must(serde.Bind(alone, c).Append(nil, dynamicpb.NewMessage(line)))
+		if string(written) != want {
+			t.Errorf("%+v: wrote %q, want %q", c, written, want)
+		}
+		_, errAlone := serde.Bind(alone, c).Decode([]byte(want))
+		_, errOfUnion := serde.Bind(union, c).Decode([]byte(want))
+		if err := errors.Join(errAlone, errOfUnion); err != nil {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}

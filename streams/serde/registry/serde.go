@@ -84,6 +84,17 @@ type config struct {
 // members without knowing their Go types.
 func (c *config) settings() *config { return c }
 
+// isExternal reports whether the bytes for ctx are those of other applications. A repartition key
+// must hash like the keys of external topics, so it follows them if MessageIndexes changes its bytes.
+func (c *config) isExternal(ctx serde.Context) bool {
+	isRepartitionKey := ctx.Usage == serde.Repartition && ctx.Key
+	return ctx.Usage == serde.External || (isRepartitionKey && c.countsMapEntries())
+}
+
+func (c *config) countsMapEntries() bool {
+	return c.kind == sr.TypeProtobuf && c.mapEntries == MapEntriesCounted
+}
+
 // unboundSerde holds what all topics of a serde share. It cannot encode or decode until Bind has
 // given it a topic.
 type unboundSerde[T any] struct {
@@ -167,7 +178,7 @@ func (u *unboundSerde[T]) newWriter(key writerKey) (*writer[T], error) {
 	if err != nil {
 		return nil, err
 	}
-	encode, err := u.format.Encoder(v.schema, c.Usage == serde.External)
+	encode, err := u.format.Encoder(v.schema, u.isExternal(c))
 	if err != nil {
 		return nil, fmt.Errorf("write with schema %d of subject %s: %w", v.id, subject, err)
 	}
@@ -195,8 +206,8 @@ func (u *unboundSerde[T]) newLocatingWriter(subject string) (*writer[T], error) 
 	}
 	w := &writer[T]{id: v.id}
 	if err == nil {
-		// The key is only hashed. external would add validation, and not change the bytes.
-		w.encode, err = u.format.Encoder(v.schema, false /* external */)
+		// The key is only hashed. external adds validation, so it is set only if it changes the bytes.
+		w.encode, err = u.format.Encoder(v.schema, u.countsMapEntries())
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %v", serde.ErrUnknownEncoding, err) // %v drops ErrTemporary
@@ -295,7 +306,7 @@ func (s *boundSerde[T]) Decode(b []byte) (v T, err error) {
 	}
 	r := s.lastReader.Load()
 	if r == nil || r.id != id {
-		key := readerKey{id, s.context.Usage == serde.External}
+		key := readerKey{id, s.shared.isExternal(s.context)}
 		r, err = s.shared.readers.get(key, func() (*reader[T], error) { return s.shared.newReader(key) })
 		if err != nil {
 			return v, err

@@ -292,7 +292,8 @@ func (b *boundUnion[T]) selectMember(data []byte) (at int, rest []byte, err erro
 	if err != nil {
 		return 0, nil, err
 	}
-	key := readerKey{id: id, external: b.context.Usage == serde.External}
+	isExternal := func(m member) bool { return m.settings().isExternal(b.context) }
+	key := readerKey{id: id, external: slices.ContainsFunc(b.shared.members, isExternal)}
 	choose, err := b.shared.selectors.get(key, func() (*selector, error) { return b.shared.newSelector(key) })
 	if err != nil {
 		return 0, nil, err

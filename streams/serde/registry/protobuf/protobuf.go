@@ -60,8 +60,8 @@ type format[T proto.Message] struct {
 	entries    registry.MapEntries // of external topics
 }
 
-// entriesOf returns how the messages in a topic are numbered. The option does not apply to internal
-// topics, so that adding it does not change the meaning of the state.
+// entriesOf returns how the messages in a topic are numbered. The option does not apply to stores
+// and to the values of repartition topics, so that adding it does not change their meaning.
 func (f format[T]) entriesOf(external bool) registry.MapEntries {
 	if external {
 		return f.entries
