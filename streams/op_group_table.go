@@ -1,6 +1,8 @@
 package streams
 
 import (
+	"errors"
+
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
@@ -23,16 +25,13 @@ type GroupedTable[K, V any] struct {
 	// result. Build sets it likewise. A lookup in an aggregation needs both flags, and one in a
 	// TopN only this one.
 	isLookedUp *bool
-	// sampled is set by an aggregation, for the check of what is subtracted from it.
-	sampled *sampledAggregate[K, V]
 }
 
 // GroupTable groups the rows of t. f returns a row's group key and the value to aggregate.
 //
 // The value to subtract is computed again from a row's previous value. Reset the application if you
 // change f, what add and subtract do with a value, or a function that computes t and whose result is
-// not Materialized. Otherwise an aggregate subtracts values that it has not added. Tasks check a
-// sample of the rows for another group or value, and log a warning if they find one.
+// not Materialized. Otherwise an aggregate subtracts values that it has not added.
 func GroupTable[K, V any, L comparable, W any](t Table[K, V], f func(K, V) (L, W), opts ...Option) GroupedTable[L, W] {
 	f = isolatePair(f)       // f receives and returns copies
 	requireExactOldValues(t) // the value that is subtracted must be the one that was added
@@ -44,7 +43,6 @@ func GroupTable[K, V any, L comparable, W any](t Table[K, V], f func(K, V) (L, W
 		ttl:          t.store.timeToLive,
 		sendsRowKeys: new(bool),
 		isLookedUp:   new(bool),
-		sampled:      new(sampledAggregate[L, W]),
 	}
 	t.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
 		next, out := g.changes.open(task), new(Record[L, Change[W]])
@@ -52,7 +50,6 @@ func GroupTable[K, V any, L comparable, W any](t Table[K, V], f func(K, V) (L, W
 			*out = Record[L, Change[W]]{Key: key, Value: change, Timestamp: r.Timestamp, Headers: r.Headers}
 			next(out)
 		}
-		check := openSubtractionCheck(task, t.keys, *g.sampled)
 		regroup := func(r *Record[K, Change[V]]) {
 			var oldKey, newKey L
 			var change Change[W]
@@ -63,9 +60,6 @@ func GroupTable[K, V any, L comparable, W any](t Table[K, V], f func(K, V) (L, W
 			if updated := r.Value.New; updated.ok {
 				key, value := f(r.Key, updated.value)
 				newKey, change.New = key, Some(value)
-			}
-			if check != nil {
-				check.observe(r.Key, oldKey, newKey, change)
 			}
 			if change.Old.ok && change.New.ok && oldKey == newKey {
 				emit(r, newKey, change)
@@ -181,7 +175,6 @@ func aggregateTable[K, V, A any](
 		name = b.generateName("KTABLE-AGGREGATE-STATE-STORE-")
 	}
 	repartitioned, keys := g.repartition(name)
-	*g.sampled = sampledAggregate[K, V]{name: name, groups: keys, values: serdeOrDefault(b, g.values)}
 	t := newTable(b, b.addNode(processorNode, prefix, o), keys, values, &storeSpec{
 		name:        name,
 		changelog:   !o.loggingDisabled,
@@ -230,6 +223,14 @@ func aggregateTable[K, V, A any](
 		}
 	})
 	return t
+}
+
+// warnOfMissingGroup reports a subtraction from a group to which nothing was added.
+func warnOfMissingGroup(s *taskrunner.Store) {
+	s.Warn("store "+s.Spec().Name+" subtracts from a group that it does not have, so its aggregates may stay wrong",
+		errors.New("reset the application if the function of GroupTable or one before it has changed, if the "+
+			"aggregate was added later, if a failed update was skipped, or if a store without a changelog has "+
+			"lost its rows"))
 }
 
 // offerExpiryTracking matters if the rows of g have a time to live. A lookup in t, their

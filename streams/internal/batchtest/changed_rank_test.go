@@ -1,13 +1,16 @@
 package batchtest
 
 import (
+	"fmt"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/internal/logtest"
 	"github.com/moldau/moldau/streams/serde"
+	"github.com/moldau/moldau/streams/state"
 )
 
 // TopN finds a row in its ranking by the row's old value, which a MapTable without a store computes again.
@@ -63,18 +66,15 @@ func TestChangedFunctionBeforeAggregateIsReported(t *testing.T) {
 		group  string // of all rows
 	}
 	first := version{factor: 1, group: "a"}
-	const ofValue, ofGroup = "subtracts another value", "subtracts from a group"
+	moved := version{factor: 1, group: "b"}
 	for name, c := range map[string]struct {
 		later     version
 		store     streams.DerivedTableOption
-		warning   string
 		isWarning bool
 	}{
-		"unchanged":    {later: first, warning: "subtracts"},
-		"value":        {later: version{factor: 2, group: "a"}, warning: ofValue, isWarning: true},
-		"group":        {later: version{factor: 1, group: "b"}, warning: ofValue, isWarning: true},
-		"empty group":  {later: version{factor: 1, group: "b"}, warning: ofGroup, isWarning: true},
-		"materialized": {later: version{factor: 2, group: "a"}, store: streams.Materialized("m"), warning: "subtracts"},
+		"unchanged":    {later: first},
+		"group":        {later: moved, isWarning: true},
+		"materialized": {later: version{factor: 2, group: "a"}, store: streams.Materialized("m")},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -89,7 +89,7 @@ func TestChangedFunctionBeforeAggregateIsReported(t *testing.T) {
 			r.sendAt("in0", "a", 1000, 1001)
 			r.settle()
 
-			warnings := r.countWarnings(c.warning)
+			warnings := r.countWarnings("subtracts from a group")
 			later := newLoopInput(1, 0)
 			sumOf(later, c.later).To("out")
 			r.deploy(later.b)
@@ -97,6 +97,42 @@ func TestChangedFunctionBeforeAggregateIsReported(t *testing.T) {
 			r.settle()
 			if got := warnings.Load(); (got > 0) != c.isWarning {
 				t.Errorf("the instances have logged %d warnings, want any: %t", got, c.isWarning)
+			}
+		})
+	}
+}
+
+func TestHealthyAggregateReportsNoMissingGroup(t *testing.T) {
+	t.Parallel()
+	type grouped = streams.GroupedTable[string, string]
+	empty := func() string { return "" }
+	toNone := func(_, _, _ string) streams.Opt[string] { return streams.None[string]() }
+	keep := func(sum, _ string) string { return sum }
+	for name, aggregate := range map[string]func(grouped) streams.Table[string, string]{
+		"empty values": func(g grouped) streams.Table[string, string] { return g.Reduce(keep, keep) },
+		"deleted groups": func(g grouped) streams.Table[string, string] {
+			return streams.AggregateTableOpt(g, empty, toNone, toNone)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			b := streams.NewBuilder()
+			rows := textSource(b, "in").ToTable(streams.TimeToLive(10 * time.Minute))
+			toEmpty := func(_, _ string) (string, string) { return "", "" }
+			g := streams.GroupTable(rows, toEmpty).WithKeySerde(serde.String).WithValueSerde(serde.String)
+			aggregate(g).WithValueSerde(serde.String).ToStream().To("out")
+			r := newTextRun(t, 1)
+			r.start(1, build(t, b).Plan(), textConfig())
+			warnings := r.countWarnings("subtracts from a group")
+			for _, m := range []int{0, 1, 20, 21, 2} {
+				r.instances[0].config.Engine = state.NewMemory()
+				r.expectRestart()
+				r.put("in", 0, minute(m), "a")
+				r.put("in", 0, minute(m), fmt.Sprint(m))
+				r.settle()
+			}
+			if got := warnings.Load(); got > 0 {
+				t.Errorf("the instance has logged %d warnings, want none", got)
 			}
 		})
 	}
