@@ -2,6 +2,8 @@ package streams
 
 import (
 	"bytes"
+	"errors"
+	"fmt"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -16,7 +18,7 @@ import (
 // order counts in a later result. For that, all upstream tables emit each update, as with EmitEach.
 //
 // A later version of the topology may add or remove EmitEarly or change the interval. That also applies
-// to the rows that are buffered, from the next multiple on.
+// to the rows that are buffered, from the next multiple after the highest timestamp so far.
 func EmitEarly(interval time.Duration) SuppressWindowsOption {
 	return optionFunc(func(o *options) { o.earlyInterval = Some(interval) })
 }
@@ -43,18 +45,33 @@ func (s *suppressBuffer[K, V]) adoptInterval() error {
 	if !hasChanged || s.windowEnd == nil {
 		return nil
 	}
-	return s.cache.store.Each(nil /* low */, nil /* high */, func(key, _ []byte, _ moldau.Timestamp) (bool, error) {
-		row, err := s.cache.lookupBytes(bytes.Clone(key)) // the decoded key may refer to these bytes
-		if err != nil {
-			return false, err
-		}
-		bufferTime := s.bufferTimeOf(row.key, row.value.time)
-		if bufferTime != row.value.bufferTime {
-			s.cache.markDirty(row)
-			row.value.bufferTime = bufferTime
-			row.time = row.value.time
-			s.expiry.add(expiryPrefix(bufferTime) + row.rawKey)
-		}
-		return true, nil
+	return s.cache.store.Each(nil /* low */, nil /* high */, func(key, value []byte, _ moldau.Timestamp) (bool, error) {
+		return true, s.reschedule(bytes.Clone(key), value) // the decoded key may refer to these bytes
 	})
+}
+
+// reschedule gives a stored change the buffer time for the current interval. It loads the change into
+// the cache only if that time differs.
+func (s *suppressBuffer[K, V]) reschedule(rawKey, value []byte) error {
+	key, keyErr := s.cache.keys.Decode(rawKey)
+	buffered, valueErr := s.cache.values.Decode(value)
+	if err := errors.Join(keyErr, valueErr); err != nil {
+		return s.cache.store.DecodeError(fmt.Errorf("key %.100q: %w", rawKey, err))
+	}
+	// The result must not be due before any of its updates, but only the time of the last one is
+	// stored. The others were before the buffer time, which thus stays if the interval is the same.
+	highest := max(buffered.time, min(s.streamTime.High(), buffered.bufferTime-1))
+	bufferTime := s.bufferTimeOf(key, highest)
+	if bufferTime == buffered.bufferTime {
+		return nil
+	}
+	row, err := s.cache.lookupBytes(rawKey)
+	if err != nil {
+		return err
+	}
+	s.cache.markDirty(row)
+	row.value.bufferTime = bufferTime
+	row.time = row.value.time
+	s.expiry.add(expiryPrefix(bufferTime) + row.rawKey)
+	return nil
 }

@@ -68,16 +68,17 @@ func earlyEvery(minutes time.Duration) []streams.SuppressWindowsOption {
 	return []streams.SuppressWindowsOption{streams.EmitEarly(minutes * time.Minute)}
 }
 
+func earlyCounts(interval time.Duration) *streams.Builder {
+	b := streams.NewBuilder()
+	hourly := streams.CountWindows(byKey(textSource(b, "in")), streams.Tumbling(time.Hour))
+	format := func(w streams.Windowed[string], n int64) (string, string) { return w.Key, fmt.Sprint(n) }
+	streams.Map(streams.SuppressUntilWindowCloses(hourly, earlyEvery(interval)...).ToStream(), format).To("out")
+	return b
+}
+
 // The window is buffered when the topology changes, after five of its records.
 func TestChangedEarlyResults(t *testing.T) {
 	t.Parallel()
-	counts := func(interval time.Duration) *streams.Builder {
-		b := streams.NewBuilder()
-		hourly := streams.CountWindows(byKey(textSource(b, "in")), streams.Tumbling(time.Hour))
-		format := func(w streams.Windowed[string], n int64) (string, string) { return w.Key, fmt.Sprint(n) }
-		streams.Map(streams.SuppressUntilWindowCloses(hourly, earlyEvery(interval)...).ToStream(), format).To("out")
-		return b
-	}
 	for name, c := range map[string]struct {
 		before, after time.Duration
 		want          string
@@ -91,11 +92,11 @@ func TestChangedEarlyResults(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			r := newTextRun(t, 1)
-			r.start(1, build(t, counts(c.before)).Plan(), textConfig())
+			r.start(1, build(t, earlyCounts(c.before)).Plan(), textConfig())
 			for m := range 60 {
 				r.putMinutes(m)
 				if m == 4 {
-					r.deploy(counts(c.after))
+					r.deploy(earlyCounts(c.after))
 					r.settle()
 					r.expectRestart()
 				}
@@ -129,4 +130,16 @@ func TestRemovedEmitEarlyKeepsDeletions(t *testing.T) {
 	if got := r.liveKeys(); len(got) > 0 {
 		t.Errorf("the output has the rows %q, want none", got)
 	}
+}
+
+// The row has the record of minute 25, so its next result is not due at minute 20.
+func TestChangedEarlyResultIsNotDueBeforeItsRecords(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	r.start(1, build(t, earlyCounts(10)).Plan(), textConfig())
+	r.putMinutes(5, 25, 12)
+	r.deploy(earlyCounts(20))
+	r.putMinutes(21, 22)
+	r.runBounded(false /* keepOpen */)
+	r.expectForwarded("1 5")
 }

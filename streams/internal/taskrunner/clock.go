@@ -152,6 +152,9 @@ func (c *Clock) Node() string { return c.node }
 // Now returns the operator's time.
 func (c *Clock) Now() moldau.Timestamp { return *c.now }
 
+// High returns the highest timestamp that the operator has seen.
+func (c *Clock) High() moldau.Timestamp { return *c.high }
+
 // Observe advances the clock for a record with timestamp at and returns the new time.
 func (c *Clock) Observe(at moldau.Timestamp) moldau.Timestamp {
 	*c.high = max(*c.high, at)

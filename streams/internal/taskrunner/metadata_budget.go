@@ -176,7 +176,7 @@ func (t *Task) chooseMetadataEntries() (err error) {
 	if err != nil {
 		return err
 	}
-	var required, ofProcessors, ofIncompleteStores, unused []string
+	var required, ofProcessors, ofIncompleteStores, settings, unused []string
 	for _, name := range slices.Sorted(maps.Keys(t.metadata)) {
 		switch {
 		case slices.Contains(t.budget.names, name): // it already has room, even if it is not used yet
@@ -187,6 +187,8 @@ func (t *Task) chooseMetadataEntries() (err error) {
 			ofProcessors = append(ofProcessors, name)
 		case isIncompleteEntry(name):
 			ofIncompleteStores = append(ofIncompleteStores, name)
+		case strings.HasPrefix(name, settingEntryPrefix):
+			settings = append(settings, name)
 		default:
 			required = append(required, name)
 		}
@@ -212,6 +214,12 @@ func (t *Task) chooseMetadataEntries() (err error) {
 		if !t.budget.reserve(name) {
 			delete(t.metadata, name)
 			omitted = append(omitted, "whether a store has missed input")
+		}
+	}
+	for _, name := range settings {
+		if !t.budget.reserve(name) {
+			delete(t.metadata, name)
+			omitted = append(omitted, "the interval of EmitEarly")
 		}
 	}
 	omittedNames := t.addGeneratedNames() // of stores and topics, to detect that a change has renamed them
