@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/offsetmeta"
 )
 
@@ -69,48 +70,26 @@ func findInitialPartitions(topic string, offsets []committedOffset, fallback int
 	return count
 }
 
-// raiseInitialPartitions adds the partitions that have got an offset to the counts that the worker's
-// tasks commit. The task of an added partition commits as soon as it is open, so this sends requests
-// only for a short time after a topic has grown.
+// raiseInitialPartitions adds the partitions that had an offset at the latest poll to the counts that
+// the worker's tasks commit.
 func (w *Worker) raiseInitialPartitions() {
-	i := w.instance
-	var offsets []committedOffset
+	latest := w.instance.poller.latest.Load()
+	if latest == nil {
+		return
+	}
+	hasOffset := func(topic string, partition int32) bool {
+		p := latest.partitions[moldau.TopicPartition{Topic: topic, Partition: partition}]
+		_, isOfThisLibrary := p.entries[offsetmeta.MarkerEntry]
+		return isOfThisLibrary
+	}
 	for _, t := range w.tasks {
 		for _, in := range t.inputs {
-			if !i.lacksAddedPartitions(in) {
-				continue
+			for in.source.Latest && hasOffset(in.queue.Topic, in.initialPartitions) {
+				in.initialPartitions++
+				t.commitNeeded = true
 			}
-			if offsets == nil {
-				offsets = w.tryFetchOffsets()
-			}
-			if offsets == nil {
-				return // the next commit tries again
-			}
-			count := findInitialPartitions(in.queue.Topic, offsets, in.initialPartitions)
-			t.commitNeeded = t.commitNeeded || count > in.initialPartitions
-			in.initialPartitions = max(in.initialPartitions, count)
 		}
 	}
-}
-
-// lacksAddedPartitions reports whether the topic has more partitions than the count that in commits.
-func (i *Instance) lacksAddedPartitions(in *inputPartition) bool {
-	if !in.source.Latest {
-		return false
-	}
-	current, _ := i.cachedPartitionCount(in.queue.Topic)
-	return in.initialPartitions < current
-}
-
-// tryFetchOffsets returns the offsets of the application's group, or nil if the request fails.
-func (w *Worker) tryFetchOffsets() []committedOffset {
-	ctx, cancel := context.WithTimeout(w.ctx, optionalRequestTimeout)
-	defer cancel()
-	offsets, err := w.instance.cluster.AllOffsets(ctx, w.instance.config.Application)
-	if err != nil {
-		return nil
-	}
-	return decodeOffsets(offsets)
 }
 
 // wasAddedLater reports whether an input was added after the application first read its topic, or
