@@ -48,6 +48,7 @@ all nodes the same controller.quorum.voters and start them in any order.`,
   moldau serve --config server.properties
   moldau serve --set moldau.schema.registry.listener=127.0.0.1:8081
   moldau serve --set listeners=PLAINTEXT://127.0.0.1:19092 --set log.dirs=/var/lib/moldau
+  moldau serve --set listeners=PLAINTEXT://127.0.0.1:29092 --set moldau.http.listener=127.0.0.1:29644
   moldau serve --set listeners=PLAINTEXT://10.0.0.2:9092 --join 10.0.0.1:9092`,
 		Args: argsBetween(0, 0),
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -24,6 +24,11 @@ func (r *Rejected) Size() int { return len(r.Record.Key) + len(r.Record.Value) }
 // IsTooLarge reports whether the record was rejected for its size.
 func (r *Rejected) IsTooLarge() bool { return isTooLarge(cluster.CodeOf(r.Err)) }
 
+// HasInvalidTimestamp reports whether the record was rejected as too old or too far in the future.
+func (r *Rejected) HasInvalidTimestamp() bool {
+	return cluster.CodeOf(r.Err) == errcode.InvalidTimestamp
+}
+
 // HasRejected reports whether records were rejected since the last flush.
 func (p *Producer) HasRejected() bool {
 	p.mu.Lock()

@@ -186,8 +186,9 @@ func (s *Store) prepareReplay(ctx context.Context, bounds cluster.Bounds, now mo
 		return err
 	}
 	if losesRows {
-		s.manager.config.Logger.Warn("discarding local rows, because their changelog was deleted or truncated; "+
-			"the store keeps only what the changelog has now", "store", s.spec.Name, "changelog", changelog)
+		s.manager.config.Logger.Warn("discarding local rows, because their changelog was deleted or truncated, "+
+			"as by a reset; the store keeps only what the changelog has now",
+			"store", s.spec.Name, "changelog", changelog)
 	}
 	if reason != "" {
 		if err := s.rebuild(ctx, reason); err != nil {

@@ -228,6 +228,22 @@ func newDeadLetter(f Failure) *record.Record {
 	return &r
 }
 
+// timestampHeaderKey names the last header of a dead letter whose topic has rejected its timestamp. The
+// value is that timestamp, in decimal Unix milliseconds.
+const timestampHeaderKey = errorHeaderPrefix + "timestamp"
+
+// replaceTimestamp moves the timestamp of a dead letter to a header.
+func replaceTimestamp(letter *record.Record, now moldau.Timestamp) {
+	original := strconv.AppendInt(nil, int64(letter.Timestamp), 10)
+	letter.Headers = append(letter.Headers, moldau.Header{Key: []byte(timestampHeaderKey), Value: original})
+	letter.Timestamp = now
+}
+
+func hasReplacedTimestamp(letter *record.Record) bool {
+	_, ok := lastHeader(letter.Headers, timestampHeaderKey)
+	return ok
+}
+
 // panicError is a recovered panic from a user function.
 type panicError struct {
 	value any

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
@@ -97,6 +98,15 @@ func (g *globals) handleFailure(ctx context.Context, t *GlobalTable, f Failure, 
 // sendDeadLetter writes a dead letter without a transaction, because a global table has no
 // committed offsets that the write could be atomic with.
 func (g *globals) sendDeadLetter(ctx context.Context, topic string, letter *record.Record) error {
+	err := g.produceDeadLetter(ctx, topic, letter)
+	if cluster.CodeOf(err) != errcode.InvalidTimestamp {
+		return err
+	}
+	replaceTimestamp(letter, moldau.Timestamp(g.instance.now().UnixMilli()))
+	return g.produceDeadLetter(ctx, topic, letter)
+}
+
+func (g *globals) produceDeadLetter(ctx context.Context, topic string, letter *record.Record) error {
 	n, err := g.instance.countPartitions(ctx, topic, missingTopicWait)
 	if err != nil {
 		return err

@@ -47,6 +47,7 @@ func (w *Worker) checkChangelogRejection(r *producer.Rejected) error {
 	if r.IsTooLarge() {
 		err = fmt.Errorf("%w: store smaller values or raise max.message.bytes of topic %s", err, r.To.Topic)
 	}
+	err = explainTimestamp(r, err)
 	for _, cache := range w.caches {
 		if cache.store.Changelog() == r.To {
 			return &storeCommitError{cache.task, cache.store.Spec().Name, err}
@@ -79,17 +80,38 @@ func (i *Instance) repartitionSource(topic string) *Source {
 	return nil
 }
 
-// handleRejected applies the failure handler to a rejected record. A rejected dead letter is
-// retried once without its value.
+// explainTimestamp adds the remedy to err if r was rejected for its timestamp.
+func explainTimestamp(r *producer.Rejected, err error) error {
+	if !r.HasInvalidTimestamp() {
+		return err
+	}
+	return fmt.Errorf("%w: the timestamp %s is beyond message.timestamp.after.max.ms (by default an hour) or "+
+		"message.timestamp.before.max.ms of topic %s; raise that limit, or let such input fail at its source with "+
+		"Config.MaxTimestampLead", err, formatTime(r.Record.Timestamp), r.To.Topic)
+}
+
+// resendDeadLetter retries a rejected dead letter once with the current time, if the topic does not
+// accept its timestamp, and otherwise once without its value.
+func (w *Worker) resendDeadLetter(r *producer.Rejected, cause error) error {
+	letter := &r.Record
+	switch {
+	case r.HasInvalidTimestamp() && !hasReplacedTimestamp(letter):
+		replaceTimestamp(letter, w.now)
+	case r.HasInvalidTimestamp() || letter.Value == nil:
+		return fmt.Errorf("topic %s rejected a dead letter: %w", r.To.Topic, cause)
+	default:
+		w.instance.log("dead letter was rejected; retrying without its value", cause)
+		letter.Value = nil
+	}
+	return w.sendDeadLetter(r.To.Topic, letter)
+}
+
+// handleRejected applies the failure handler to a rejected record.
 func (w *Worker) handleRejected(r *producer.Rejected) error {
 	err := fmt.Errorf("record of %d bytes with key %.100q: %w", r.Size(), r.Record.Key, r.Err)
+	err = explainTimestamp(r, err)
 	if w.deadLetters.remove(r.To.Topic, &r.Record) {
-		if r.Record.Value == nil {
-			return fmt.Errorf("topic %s rejected a dead letter: %w", r.To.Topic, err)
-		}
-		w.instance.log("dead letter was rejected; retrying without its value", err)
-		r.Record.Value = nil
-		return w.sendDeadLetter(r.To.Topic, &r.Record)
+		return w.resendDeadLetter(r, err)
 	}
 	f := Failure{Node: "topic " + r.To.Topic, Err: err, To: r.To, Raw: &r.Record, Attempt: 1}
 	if source := w.instance.repartitionSource(r.To.Topic); source != nil {

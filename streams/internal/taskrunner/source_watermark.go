@@ -167,6 +167,9 @@ var ErrFutureTimestamp = errors.New("the timestamp is too far in the future")
 
 // checkTimestamp returns an error if the decoded record of in must not be processed.
 func (t *Task) checkTimestamp(in *Input) error {
+	if in.Time == moldau.Timestamp(time.Time{}.UnixMilli()) {
+		return errors.New("the timestamp extractor has returned the zero time, so the record may lack its time field")
+	}
 	if in.Time < 0 {
 		// As with Kafka Streams' default extractor, this is an error (ST-3).
 		return fmt.Errorf("the timestamp is negative: %d", in.Time)

@@ -137,10 +137,10 @@ func (i *Instance) dropCounters(node string) *dropCounters {
 }
 
 var (
-	errLate = errors.New("their windows were already closed; " +
+	errLate = errors.New("their windows were already closed, or their rows had expired; " +
 		"increase streams.Grace if a partition is out of order, increase Config.IdleTimeout if its producer pauses, " +
 		"set Config.MaxTimestampLead if timestamps are too far ahead, or use App.CatchUp if RunToEnd closed them; " +
-		"to take back a watermark that is too far ahead, reset the application")
+		"to take back a watermark that is too far ahead, as after offsets were moved back, reset the application")
 	errNoMatch = errors.New("the table does not have the key, or receives it with a later timestamp; " +
 		"a left join keeps " +
 		"such records, and a GlobalTable is fully loaded before processing starts")
