@@ -182,7 +182,22 @@ func (g *flowGraph) cannotKeepOrder(source *node) bool {
 	// input record itself, which changes the time by which its reads find rows expired, and whether
 	// they count as late.
 	mayEmitByClock := func(n *node) bool { return n.timersMayForward || n.maxOutputDelay > 0 || n.deletesExpiredRows }
-	return slices.ContainsFunc(ancestorsInTask(source.detourFrom...), mayEmitByClock) || g.copiesPassState(source)
+	return slices.ContainsFunc(ancestorsInTask(source.detourFrom...), mayEmitByClock) ||
+		g.delaysTimers(source) ||
+		g.copiesPassState(source)
+}
+
+// delaysTimers reports whether a source of one processor does not wait for a source of another, and
+// the second source is the detour or has its copies. The event time that the processors share waits
+// for both sources, so the first processor's timers would fire late.
+func (g *flowGraph) delaysTimers(detour *node) bool {
+	processors := filterNodes(g.nodes, func(n *node) bool { return n.isUserProcessor && g.subOf[n] == g.subOf[detour] })
+	sources := upstreamSourcesInTask(processors...)
+	results := g.resultsOfFeeders(detour)
+	return slices.ContainsFunc(sources, func(source *node) bool {
+		runsAhead := func(other *node) bool { return g.runsAheadOf(other, source) }
+		return slices.Contains(results, source) && slices.ContainsFunc(sources, runsAhead)
+	})
 }
 
 // copiesPassState reports whether the copies of a detour's records pass state between two

@@ -97,7 +97,6 @@ type node struct {
 	// them back.
 	offeredDetours       []*detour // for its inputs; Build adds those that are needed
 	parentsBeforeDetours []*node   // nil unless Build has added one of those
-	trailsProcessor      bool      // it is a processor, and a detour lets another one run ahead of it
 	detourFrom           []*node   // for the source of a detour, the nodes whose records it continues
 }
 

@@ -12,9 +12,6 @@ import (
 // example in a left join or a final window. The expiry of a store must wait for those of all processors
 // that use it. This file gives each of them a clock that waits for those holders and no others. Equal
 // sets of holders share a clock, because each clock takes room in the offset metadata.
-//
-// A clock also waits for the sources of all processors of the task. The exception is a processor that
-// runs ahead of another one because of a detour. Its timers would then fire long after its later records.
 
 // describeProcessorClocks adds the clocks of the processors among the nodes to sub.
 func (g *flowGraph) describeProcessorClocks(sub *taskrunner.Subtopology, nodes []*node) {
@@ -24,16 +21,12 @@ func (g *flowGraph) describeProcessorClocks(sub *taskrunner.Subtopology, nodes [
 	}
 	// This clock waits for no holders. Earlier versions of the library have no other, so it is kept
 	// up to date even if no processor uses it.
-	sub.Operators[taskrunner.StreamTimeOperator] = g.processorTime(nodes, processors[0], clockInputs{})
-	hasDetourBetween := slices.ContainsFunc(nodes, func(n *node) bool { return g.isDetourBetween(n, processors) })
+	sub.Operators[taskrunner.StreamTimeOperator] = g.processorTime(nodes, processors[0], nil /* holders */)
 	clockFor := func(users ...*node) (name string) {
-		inputs := clockInputs{holders: holdersBefore(users, nodes)}
-		if hasDetourBetween {
-			inputs.ignored = g.sourcesBehind(users, processors)
-		}
-		name = inputs.clockName()
+		holders := holdersBefore(users, nodes)
+		name = processorClockName(holders)
 		if sub.Operators[name] == nil {
-			sub.Operators[name] = g.processorTime(nodes, users[0], inputs)
+			sub.Operators[name] = g.processorTime(nodes, users[0], holders)
 		}
 		return name
 	}
@@ -41,7 +34,6 @@ func (g *flowGraph) describeProcessorClocks(sub *taskrunner.Subtopology, nodes [
 	sub.StoreClocks = make(map[string]string)
 	for _, n := range processors {
 		sub.ProcessorClocks[n.name] = clockFor(n)
-		n.trailsProcessor = hasDetourBetween && sharesNode(upstreamSourcesInTask(n), g.sourcesBehindAny(processors))
 	}
 	for _, n := range processors {
 		for _, s := range n.stores {
@@ -64,52 +56,21 @@ func holdersBefore(processors, nodes []*node) []*node {
 	return filterNodes(nodes, func(n *node) bool { return n.holdsRecords() && slices.Contains(upstream, n) })
 }
 
-// isDetourBetween reports whether n is a detour whose records or copies reach one of the processors, and
-// another of them runs ahead of those.
-func (g *flowGraph) isDetourBetween(n *node, processors []*node) bool {
-	return n.isDetour() && sharesNode(g.sourcesBehindAny(processors), g.resultsOfFeeders(n))
-}
-
-// sourcesBehindAny returns the sources of the processors for which one of those does not wait.
-func (g *flowGraph) sourcesBehindAny(processors []*node) (sources []*node) {
-	for _, n := range processors {
-		sources = append(sources, g.sourcesBehind([]*node{n}, processors)...)
-	}
-	return sources
-}
-
-// sourcesBehind returns the sources of the processors for which a source of the users does not wait.
-func (g *flowGraph) sourcesBehind(users, processors []*node) []*node {
-	own := upstreamSourcesInTask(users...)
-	return filterNodes(upstreamSourcesInTask(processors...), func(other *node) bool {
-		runsAhead := func(source *node) bool { return g.runsAheadOf(source, other) }
-		return !slices.Contains(own, other) && slices.ContainsFunc(own, runsAhead)
-	})
-}
-
-// clockInputs says how a clock differs from the one that waits for just the sources of all processors.
-type clockInputs struct {
-	holders []*node // it also waits for these
-	ignored []*node // it does not wait for these sources
-}
-
-// clockName returns the name under which the clock is committed.
-func (c clockInputs) clockName() string {
-	differences := slices.Concat(c.holders, c.ignored)
-	if len(differences) == 0 {
+// processorClockName returns the name under which the clock that waits for holders is committed.
+func processorClockName(holders []*node) string {
+	if len(holders) == 0 {
 		return taskrunner.StreamTimeOperator
 	}
 	var names []string
-	for _, n := range differences {
+	for _, n := range holders {
 		names = append(names, n.name)
 	}
 	return fmt.Sprintf("%s%08x", taskrunner.StreamTimeOperator, crc32.ChecksumIEEE(fmt.Appendf(nil, "%q", names)))
 }
 
-// processorTime describes a clock for the processors among the nodes of a task. first is the first
-// processor that uses it.
-func (g *flowGraph) processorTime(nodes []*node, first *node, inputs clockInputs) *taskrunner.OperatorTime {
-	holders := inputs.holders
+// processorTime describes a clock that waits for holders, and for the sources of all processors among
+// the nodes of a task. first is the first processor that uses it.
+func (g *flowGraph) processorTime(nodes []*node, first *node, holders []*node) *taskrunner.OperatorTime {
 	// operatorTime sets op.Sources, which App.RunToEnd drains before it fires the remaining timers.
 	// These are all sources whose order matters downstream. The clock itself follows op.Watermark,
 	// which has only the sources upstream of a processor.
@@ -121,11 +82,7 @@ func (g *flowGraph) processorTime(nodes []*node, first *node, inputs clockInputs
 	if len(holders) > 0 {
 		op.Label += "-after-" + holders[len(holders)-1].name
 	}
-	if len(inputs.ignored) > 0 {
-		op.Label += "-ahead-of-" + inputs.ignored[0].name
-	}
 	sources := upstreamSourcesInTask(filterNodes(nodes, func(n *node) bool { return n.isUserProcessor })...)
-	sources = slices.DeleteFunc(sources, func(source *node) bool { return slices.Contains(inputs.ignored, source) })
 	// A holder may itself wait for the output of some processor, and so for that one's timers. If
 	// the clock waited for such a holder, neither might advance. Only the deletions in the
 	// processors' stores wait for it.

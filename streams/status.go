@@ -39,8 +39,7 @@ type Watermark struct {
 	// Operator is a name in Topology.Describe, or "processors" for the processors of the task.
 	// Processors behind an operator that emits records later, such as a left join or a final
 	// window, have an earlier watermark, which is called "processors-after-" and that operator's
-	// name. Those that a detour lets run ahead of other processors have a later one, whose name
-	// continues with "-ahead-of-" and a source of the others.
+	// name.
 	Operator string
 	Time     time.Time // zero while it is unknown
 	// HeldBy is the partition that the watermark waits for, such as "orders-3". It is empty if all

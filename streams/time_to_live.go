@@ -170,11 +170,11 @@ func (c *ProcessorContext[K, V]) readTime() moldau.Timestamp {
 // far ahead of the input.
 func (c *ProcessorContext[K, V]) writeTime() moldau.Timestamp {
 	hasInputRecord := c.task.In != nil
-	if hasInputRecord && !c.node.trailsProcessor {
+	if hasInputRecord {
 		return min(c.timestamp, c.task.StreamTime)
 	}
 	streamTime := c.task.StreamTimeOf(c.node.name)
-	if !hasInputRecord && c.timestamp == 0 { // no timer is being processed either, as in Init
+	if c.timestamp == 0 { // no timer is being processed either, as in Init
 		return max(streamTime, c.clock.Now()) // a task that is opening has not restored its stream time yet
 	}
 	return min(c.timestamp, streamTime)

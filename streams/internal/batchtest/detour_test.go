@@ -2,14 +2,12 @@ package batchtest
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
@@ -262,11 +260,11 @@ func TestSecondLookupInSuppressedTable(t *testing.T) {
 	}
 }
 
-// If a processor that runs ahead of a detour shared the clock of one behind it, it would get its records
-// long before the timers that precede them.
+// The processors of a task share a clock, which waits for a detour. A processor whose source ran ahead of
+// that detour would get its records long before the timers that precede them.
 func TestDetourDoesNotDelayTimers(t *testing.T) {
 	t.Parallel()
-	ticks := func(keys serde.Serde[string], wantsDetour bool) (calls []string) {
+	ticks := func(keys serde.Serde[string]) (calls []string) {
 		b := streams.NewBuilder()
 		in := textSource(b, "in")
 		var latest time.Time
@@ -286,11 +284,7 @@ func TestDetourDoesNotDelayTimers(t *testing.T) {
 		ignore := func(*textContext, textRecord) error { return nil }
 		textProcessor{process: ignore}.addTo(in.WithKeySerde(keys).Merge(in.Repartition().WithKeySerde(keys)))
 		r := newTextRun(t, 1)
-		plan := build(t, b).Plan()
-		if hasDetour := countDetours(plan) > 0; hasDetour != wantsDetour {
-			t.Errorf("the plan has a detour: %v, want %v", hasDetour, wantsDetour)
-		}
-		r.start(1, plan, textConfig())
+		r.start(1, build(t, b).Plan(), textConfig())
 		for n := range 30 {
 			r.put("in", 0, minute(n), "a")
 		}
@@ -298,8 +292,8 @@ func TestDetourDoesNotDelayTimers(t *testing.T) {
 		return calls
 	}
 	onlyDecodes := serde.Of(nil, serde.String.Decode) // which rules out a detour
-	got := ticks(serde.String, true /* wantsDetour */)
-	want := ticks(onlyDecodes, false /* wantsDetour */)
+	got := ticks(serde.String)
+	want := ticks(onlyDecodes)
 	if len(want) == 0 || !slices.Equal(got, want) {
 		t.Errorf("the timers fire at %q, and without a detour at %q", got, want)
 	}
@@ -348,31 +342,5 @@ func TestDetourWithCopiesFromTimers(t *testing.T) {
 		return streams.JoinTable(in.WithKeySerde(keys), reminders, func(_ string, count int64) string {
 			return fmt.Sprint(count)
 		})
-	})
-}
-
-// A row lives from its timestamp or from stream time, whichever is lower. The records that another processor
-// has taken ahead of the detour must not count for that.
-func TestDetourDoesNotProlongRows(t *testing.T) {
-	t.Parallel()
-	expectSameWithoutDetour(t, func(in textStream, keys serde.Serde[string]) textStream {
-		raise := textProcessor{process: func(c *textContext, r textRecord) error {
-			if r.Time().Equal(minute(0)) {
-				r.Timestamp += moldau.Timestamp(24 * time.Hour / time.Millisecond)
-			}
-			c.Forward(r)
-			return nil
-		}}
-		supplier := func() streams.Processor[string, string, string, string] { return raise }
-		raised := streams.ProcessValues(in.WithKeySerde(keys), supplier)
-		store := streams.NewKeyValueStore("seen", serde.String, serde.String, streams.TimeToLive(time.Hour))
-		wasSeen := textProcessor{process: func(c *textContext, r textRecord) error {
-			seen := store.Open(c)
-			_, isFound, err := seen.Get(r.Key)
-			c.Forward(textRecord{Key: r.Key, Value: fmt.Sprint(isFound)})
-			return errors.Join(err, seen.Put(r.Key, ""))
-		}}
-		copies := in.Filter(func(string, string) bool { return false }).Repartition()
-		return wasSeen.addTo(raised.Merge(copies.WithKeySerde(keys)), streams.WithStores(store))
 	})
 }

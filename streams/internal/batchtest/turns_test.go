@@ -210,9 +210,6 @@ func loopsOverOwnRecords() map[string]func(loopInput) *generatedStream {
 		"processor before the branches": func(in loopInput) *generatedStream {
 			return in.lookUpOwnBalances(in.foldByKey(in.stream(2, 3, 4, 5)))
 		},
-		"processors before and behind": func(in loopInput) *generatedStream {
-			return in.foldByTwoKeys(in.foldByKey(in.stream(2, 3, 4, 5)))
-		},
 		"processor lowers the timestamps": func(in loopInput) *generatedStream {
 			return in.lookUpOwnSums(shiftTimestamps(in.stream(2, 3, 4, 5), -50))
 		},

@@ -11,8 +11,7 @@ import (
 // ProcessorClock is the event time that drives the timers and the expiring stores of the user's
 // processors. A task with processors has one that waits only for their sources. It has another for
 // each set of operators that hold records back before a processor, such as final windows. A processor
-// therefore does not wait for the held records of another. The processors that run ahead of others
-// because of a detour have their own clock too.
+// therefore does not wait for the held records of another.
 type ProcessorClock struct {
 	*Clock
 	// nextTimer and nextAlarm are the earliest deadlines of the clock's timers (periodic) and alarms
