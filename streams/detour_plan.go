@@ -36,7 +36,7 @@ func (b *Builder) addDetours() {
 	b.addSuitableDetours(b.withSharedTopics(useful))
 }
 
-func (d *detour) isBasic() bool { return !d.usesExactSerde && !d.to.startsStreamJoin }
+func (d *detour) isBasic() bool { return !d.to.startsStreamJoin }
 
 // addSuitableDetours adds the groups of each sub-topology in which they end the turns, and keep the results.
 func (b *Builder) addSuitableDetours(groups []detourGroup) {
@@ -99,7 +99,7 @@ func (b *Builder) possibleDetours() []*detour {
 		}
 	}
 	return slices.DeleteFunc(offered, func(d *detour) bool {
-		if g.separatesUpdatesFromLookup(d) || !d.chooseSerdes() {
+		if g.separatesUpdatesFromLookup(d) || !d.serdesPreserveRecords() {
 			return true
 		}
 		return ident.CheckTopicName(detourGroup{d}.topic()) != nil // the name may be too long

@@ -18,10 +18,9 @@ import (
 type detour struct {
 	name     string // starts the names of its nodes and its topic
 	from, to *node  // the edge of the graph that it replaces
-	// chooseSerdes reports whether there are serdes that can carry the records unchanged, and sets
-	// usesExactSerde. It may call the serdes of the stream.
-	chooseSerdes   func() bool
-	usesExactSerde bool
+	// serdesPreserveRecords reports whether the serdes can carry the records unchanged. It may call
+	// them.
+	serdesPreserveRecords func() bool
 	// route makes the records of the edge pass sink and source, and returns what reads them from the
 	// topic. isShared says that other detours use the topic too.
 	route func(sink, source *node, isShared bool) sourceOpener
@@ -36,21 +35,25 @@ func (s Stream[K, V]) addOrderSensitiveChild(
 	s.detourOfLastChild().offerToBuild(n, detourName)
 }
 
-// detourOfLastChild returns a detour for the handler that was last added to s.
+// detourOfLastChild returns a detour for the handler that was last added to s. It returns nil if the
+// records of s cannot be written to a topic.
 func (s Stream[K, V]) detourOfLastChild() *detour {
 	b := s.b
 	out := s.out
-	chooseKeys := detourSerdeChooser(b, s.keys)
-	chooseValues := detourSerdeChooser(b, s.values)
+	keys := serdeOrDefault(b, s.keys)
+	values := serdeOrDefault(b, s.values)
+	if keys == nil || values == nil {
+		return nil
+	}
 	child := len(out.children) - 1
 	d := &detour{from: out.node}
-	var keys serde.Serde[K]
-	var values serde.Serde[V]
-	d.chooseSerdes = func() bool {
-		keys = chooseKeys()
-		values = chooseValues()
-		d.usesExactSerde = isExactSerde(keys) || isExactSerde(values)
-		return keys != nil && values != nil
+	// Without a declared serde, Builder.UseJSON may supply JSON. A type that encodes itself can
+	// lose data that way, as time.Time loses its location. That is accepted only if the user has
+	// chosen the serde.
+	isKeySerdeDeclared := s.keys != nil
+	isValueSerdeDeclared := s.values != nil
+	d.serdesPreserveRecords = func() bool {
+		return survivesRoundTrip(keys, isKeySerdeDeclared) && survivesRoundTrip(values, isValueSerdeDeclared)
 	}
 	d.route = func(sink, source *node, isShared bool) sourceOpener {
 		// The operator becomes a child of source. In its old place, a handler writes to the topic.
@@ -63,7 +66,7 @@ func (s Stream[K, V]) detourOfLastChild() *detour {
 			detour := t.NewDetourWriter(sink.topic)
 			w := newDetourSinkWriter(t, sink, detour, keys, values)
 			if isShared {
-				w.route = addBranchHeader(d.branchName(), w.route)
+				w.route = addBranchHeader(d.name, w.route)
 			}
 			return func(r *Record[K, V]) {
 				if detour.IsBypassed() { // as it is with Config.ArrivalOrder
@@ -82,8 +85,8 @@ func newDetourSinkWriter[K, V any](
 	t *taskrunner.Task, sink *node, detour *taskrunner.DetourWriter, keys serde.Serde[K], values serde.Serde[V],
 ) *sinkWriter[K, V] {
 	w := newSinkWriter(t, sink.topic, true /* internal */, keys, values)
-	w.keys = checkRoundTrips(w.keys, "key")
-	w.values = checkRoundTrips(w.values, "value")
+	w.keys = roundTripCheckingSerde[K]{Serde: w.keys, part: "key"}
+	w.values = roundTripCheckingSerde[V]{Serde: w.values, part: "value"}
 	w.route = func(_ *Record[K, V], to *taskrunner.Topic, raw *record.Record) error { return detour.Send(to, raw) }
 	return w
 }
@@ -98,15 +101,6 @@ func (d *detour) offerToBuild(to *node, name string) {
 	to.offeredDetours = append(to.offeredDetours, d)
 }
 
-// branchName identifies the records of d. It changes with the kind of its serdes, so that records of
-// the other kind are never decoded.
-func (d *detour) branchName() string {
-	if d.usesExactSerde {
-		return d.name + "-exact"
-	}
-	return d.name
-}
-
 // detourGroup has the detours that use one topic. Each has a sink, and they have one source. Most groups
 // have a single detour; see op_detour_shared.go for the others.
 type detourGroup []*detour
@@ -114,7 +108,7 @@ type detourGroup []*detour
 // topic returns the name of the topic. It changes with the format of the records, because an instance
 // refuses to start if it no longer has a topic in which records are left.
 func (detours detourGroup) topic() string {
-	name := detours[0].branchName()
+	name := detours[0].name
 	if len(detours) > 1 {
 		name += "-shared"
 	}

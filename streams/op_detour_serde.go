@@ -21,46 +21,6 @@ import (
 // topic, and expects the operator to get the very values that its parent emits. A serde that is
 // good enough for a source or a store may therefore not be enough here.
 
-// detourSerdeChooser returns a function that chooses a detour's serde for the keys or the values of a
-// stream, or returns nil if there is none. declared is the serde that the stream has, or nil.
-func detourSerdeChooser[T any](b *Builder, declared serde.Serde[T]) func() serde.Serde[T] {
-	s := serdeOrDefault(b, declared) // now, because Builder.UseJSON affects only later operators
-	return func() serde.Serde[T] {
-		if s != nil && survivesRoundTrip(s, declared != nil) {
-			return s
-		}
-		// Any other serde than JSON may have a purpose that a detour must not defeat, such as
-		// encryption.
-		_, isJSON := s.(typeChecker)
-		mayBeReplaced := s == nil || isJSON
-		if mayBeReplaced && deepcopy.CanEncode[T]() {
-			return exactSerde[T]{}
-		}
-		return nil
-	}
-}
-
-// exactSerde encodes values as they are in memory, including unexported fields and the locations of
-// times. Only detours use it.
-type exactSerde[T any] struct{}
-
-func (exactSerde[T]) Append(dst []byte, v T) ([]byte, error) { return deepcopy.Append(dst, v) }
-
-func (exactSerde[T]) Decode(b []byte) (T, error) { return deepcopy.Decode[T](b) }
-
-func isExactSerde[T any](s serde.Serde[T]) bool {
-	_, isExact := s.(exactSerde[T])
-	return isExact
-}
-
-// checkRoundTrips wraps the serde of a detour's "key" or "value", unless it cannot change them.
-func checkRoundTrips[T any](s serde.Serde[T], part string) serde.Serde[T] {
-	if isExactSerde(s) {
-		return s
-	}
-	return roundTripCheckingSerde[T]{Serde: s, part: part}
-}
-
 // roundTripCheckingSerde is a serde of a detour. It verifies that each value survives a round trip,
 // because Build can only predict that, with survivesRoundTrip.
 type roundTripCheckingSerde[T any] struct {
@@ -98,8 +58,7 @@ func (s roundTripCheckingSerde[T]) appendVerified(dst []byte, v T) ([]byte, erro
 }
 
 // survivesRoundTrip reports whether values can be expected to survive a round trip through s.
-// isDeclared is set if the user has chosen s for the stream, and not just JSON as the default. Only
-// then may a type encode itself, which can lose data, as time.Time loses its location.
+// isDeclared is set if the user has chosen s for the stream, and not just JSON as the default.
 func survivesRoundTrip[T any](s serde.Serde[T], isDeclared bool) bool {
 	if _, isJSON := s.(typeChecker); isJSON { // serde.JSON implements that interface
 		check := jsonRoundTrip{trustsMarshalers: isDeclared, seen: make(map[jsonVisit]bool)}

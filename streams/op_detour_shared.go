@@ -16,7 +16,7 @@ import (
 // in which the operators would have got them.
 
 // branchHeaderKey names the header that says which detour has written a record to a shared topic. It
-// follows the headers of the user and of the serdes. Its value is the branchName of the detour.
+// follows the headers of the user and of the serdes. Its value is the name of the detour.
 const branchHeaderKey = "moldau.branch"
 
 // sourceOpener opens the handlers behind a source in a task; see sourceSettings.open.
@@ -37,7 +37,7 @@ func (detours detourGroup) shareSource(source *node, openers []sourceOpener) {
 		return func(topic string) taskrunner.SourceHandler {
 			decoder := &branchDecoder{byName: make(map[string]taskrunner.SourceHandler)}
 			for i, d := range detours {
-				decoder.byName[d.branchName()] = newHandlers[i](topic)
+				decoder.byName[d.name] = newHandlers[i](topic)
 			}
 			return decoder
 		}

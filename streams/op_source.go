@@ -125,7 +125,7 @@ func initSource[K, V any](
 				in.keys, in.values = topicSerdes(topic, n.hasInternalTopic, &in.record.Headers, keys, values)
 				in.keySchemas = newKeySchemaCheck(t, n, topic, in.keys)
 				// Prefetching needs equal key bytes in the topic and in the store.
-				if !dependsOnTopic(keys) && !isExactSerde(keys) {
+				if !dependsOnTopic(keys) {
 					in.prefetch = prefetch
 				}
 				return in

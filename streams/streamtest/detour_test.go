@@ -8,8 +8,8 @@ import (
 	"github.com/moldau/moldau/streams/streamtest"
 )
 
-// JSON cannot encode a map with struct keys, so a detour must not use it for such values.
-func TestDetourOfMapWithStructKeys(t *testing.T) {
+// JSON cannot encode a map with struct keys, so Build must not send such values through a detour.
+func TestNoDetourForMapWithStructKeys(t *testing.T) {
 	t.Parallel()
 	type point struct{ X int }
 	toMap := func(v string) map[point]string { return map[point]string{{X: 1}: v} }

@@ -93,10 +93,10 @@ func TestSharedDetourKeepsOrderOfBranches(t *testing.T) {
 		in := newLoopInput(seed, 0)
 		s := in.stream().Stream
 		in.addDisorderedInput(120)
-		readers := streams.MapValues(s, func(v int64) payment { return payment{value: v} })
+		readers := streams.MapValues(s, func(v int64) payment { return payment{Value: v} })
 		counted := s.Peek(func(string, int64) {})
 		if isCountedFirst {
-			readers = streams.MapValues(s, func(v int64) payment { return payment{value: v} })
+			readers = streams.MapValues(s, func(v int64) payment { return payment{Value: v} })
 		}
 		if seed%4 >= 2 {
 			counted = streams.AsyncMapValues(counted, 8, identity)
@@ -104,8 +104,9 @@ func TestSharedDetourKeepsOrderOfBranches(t *testing.T) {
 		counts := streams.Cogroup(counted.GroupByKey(), func(_ string, _, count int64) int64 { return count + 1 }).
 			And(streams.Cogroup(s.Repartition().GroupByKey(), func(_ string, _, count int64) int64 { return count })).
 			Aggregate(zeroValue)
+		readers = readers.WithValueSerde(serde.JSON[payment]())
 		found := streams.LeftJoinTable(readers, counts, func(p payment, count streams.Opt[int64]) int64 {
-			return pair(p.value, orZero(count))
+			return pair(p.Value, orZero(count))
 		})
 		var want []event
 		earlier := make(map[string]int64)
@@ -147,8 +148,8 @@ func TestTrueDependencyTakesTurns(t *testing.T) {
 	}
 }
 
-// opaque is a value that no detour can carry.
-type opaque struct{ value any }
+// opaque is a value without a default serde.
+type opaque struct{ value int64 }
 
 // ownSums is a loop that gets a detour only if the values have a serde. Its names do not depend on that.
 func ownSums(in loopInput, hasSerde bool) *generatedStream {
@@ -161,8 +162,7 @@ func ownSums(in loopInput, hasSerde bool) *generatedStream {
 		joined = streams.JoinTable(streams.MapValues(readers.Stream, func(v int64) int64 { return v }), sums, pair)
 	} else {
 		wrapped := streams.MapValues(readers.Stream, func(v int64) opaque { return opaque{v} })
-		unwrap := func(v opaque, row int64) int64 { return pair(v.value.(int64), row) }
-		joined = streams.JoinTable(wrapped, sums, unwrap)
+		joined = streams.JoinTable(wrapped, sums, func(v opaque, row int64) int64 { return pair(v.value, row) })
 	}
 	return derive(joined, batchLookup(readers.want, batchFold(updates.want, sum), false), "ownSums")
 }

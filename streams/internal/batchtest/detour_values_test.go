@@ -41,12 +41,24 @@ func TestNoDetourThatChangesValues(t *testing.T) {
 		Name   string
 		Secret string `json:"-"`
 	}
+	type unexported struct {
+		Name  string
+		count int
+	}
 	type dynamic struct{ Fields map[string]any }
 	type zoned struct{ At time.Time }
+	type shadowed struct {
+		plain
+		Name string
+	}
+	_ = unexported{}.count
 	refuse := func([]byte, int64) ([]byte, error) { return nil, errors.New("only decodes") }
 	for name, hasDetour := range map[string]bool{
 		"a field tagged -":        hasDetourFor[omitted](t, nil),
+		"an unexported field":     hasDetourFor(t, serde.JSON[unexported]()),
 		"an interface":            hasDetourFor[dynamic](t, nil),
+		"a time zone":             hasDetourFor[zoned](t, nil),
+		"a shadowed field":        hasDetourFor[shadowed](t, nil),
 		"an encoder that fails":   hasDetourFor(t, serde.Of(refuse, serde.Int64.Decode)),
 		"a serde with no encoder": hasDetourFor(t, serde.Of(nil, serde.Int64.Decode)),
 	} {
@@ -63,40 +75,42 @@ func TestNoDetourThatChangesValues(t *testing.T) {
 	}
 }
 
-// payment has data that JSON would lose.
+// payment has a time, with which JSON is trusted only if the user has declared it.
 type payment struct {
 	At    time.Time
-	value int64
+	Value int64
 }
 
 // lookUpOwnSumsAsPayments is like lookUpOwnSums for a stream of payments. values may be nil.
 func (g *generator) lookUpOwnSumsAsPayments(s *generatedStream, values serde.Serde[payment]) *generatedStream {
 	zone := time.FixedZone("IST", 19_800)
-	toPayment := func(v int64) payment { return payment{At: time.UnixMilli(timeOf(v)).In(zone), value: v} }
+	toPayment := func(v int64) payment { return payment{At: time.UnixMilli(timeOf(v)).In(zone), Value: v} }
 	updates := g.rekey(withParity(s, 0))
 	readers := withParity(s, 1)
 	payments := streams.MapValues(readers.Stream, toPayment).WithValueSerde(values)
 	joined := streams.JoinTable(payments, updates.GroupByKey().Reduce(sum), func(p payment, row int64) int64 {
-		if p.At.String() != toPayment(p.value).At.String() {
+		if p.At.Format(time.RFC3339Nano) != toPayment(p.Value).At.Format(time.RFC3339Nano) {
 			return 0
 		}
-		return pair(p.value, row)
+		return pair(p.Value, row)
 	})
 	return derive(joined, batchLookup(readers.want, batchFold(updates.want, sum), false), "ownSumsAsPayments", s)
 }
 
-// An application must keep the detour that it has, although one with another serde would do too.
-func TestExactSerdeDoesNotReplaceADetour(t *testing.T) {
+// This is the remedy that docs/develop/streams/event-time.md gives for a value with a time.
+func TestDeclaredSerdeEndsTurns(t *testing.T) {
 	t.Parallel()
-	in := newLoopInput(1, 0)
-	s := in.stream().Stream
-	sums := s.Repartition().GroupByKey().Reduce(sum)
-	toPayment := func(v, _ int64) payment { return payment{value: v} }
-	payments := streams.JoinTable(s, in.table(0).Table, toPayment, streams.Named("first"))
-	streams.JoinTable(payments, sums, func(p payment, _ int64) int64 { return p.value }).To("out")
-	isOfFirst := func(s taskrunner.Source) bool { return s.Topic == "first"+taskrunner.DetourTopicSuffix }
-	if plan := build(t, in.b).Plan(); countDetours(plan) != 1 || !slices.ContainsFunc(plan.Subs[0].Sources, isOfFirst) {
-		t.Errorf("the plan has the sources %v", plan.Subs[0].Sources)
+	for _, values := range []serde.Serde[payment]{nil, serde.JSON[payment]()} {
+		in := newLoopInput(1, 100)
+		in.b.UseJSON()
+		r, plan := in.start(t, in.lookUpOwnSumsAsPayments(in.stream(2, 3, 4, 5), values))
+		if isDeclared := values != nil; takesTurns(plan) == isDeclared {
+			t.Errorf("with a declared serde: %v, the plan takes turns: %v", isDeclared, takesTurns(plan))
+		}
+		r.sendWithFaults()
+		if err := r.compare(true, r.read); err != nil {
+			t.Error(err)
+		}
 	}
 }
 

@@ -87,8 +87,8 @@ func (g *generator) loop(depth int) *generatedStream {
 	return to
 }
 
-// loopWithSeveralBranches returns the result of a loop whose detours have another encoding than the
-// serdes of s, or may share a topic.
+// loopWithSeveralBranches returns the result of a loop whose detours have other serdes than s, or
+// may share a topic.
 func (g *generator) loopWithSeveralBranches(s *generatedStream) *generatedStream {
 	kind := g.IntN(3)
 	switch {
@@ -98,7 +98,7 @@ func (g *generator) loopWithSeveralBranches(s *generatedStream) *generatedStream
 		return forwardInProcessor(derive(all, slices.Concat(direct.want, copies.want), "threeBranches", s))
 	case kind == 0:
 		s = derive(s.Repartition(), s.want, "repartition", s) // the lookup could not repartition payments
-		return g.lookUpOwnSumsAsPayments(s, nil /* values */)
+		return g.lookUpOwnSumsAsPayments(s, serde.JSON[payment]())
 	case kind == 1:
 		return g.lookUpOwnBalances(s)
 	}

@@ -175,10 +175,7 @@ func loopsOverOwnRecords() map[string]func(loopInput) *generatedStream {
 		"stream feeds its table": func(in loopInput) *generatedStream {
 			return in.lookUpOwnSums(in.stream(2, 3, 4, 5))
 		},
-		"values without a serde": func(in loopInput) *generatedStream {
-			return in.lookUpOwnSumsAsPayments(in.stream(2, 3, 4, 5), nil /* values */)
-		},
-		"values that JSON does not restore": func(in loopInput) *generatedStream {
+		"values with a time and a declared serde": func(in loopInput) *generatedStream {
 			return in.lookUpOwnSumsAsPayments(in.stream(2, 3, 4, 5), serde.JSON[payment]())
 		},
 		"stream feeds its table directly too": func(in loopInput) *generatedStream {

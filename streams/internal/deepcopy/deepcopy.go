@@ -6,8 +6,6 @@
 //
 // Some references are not data, and a copy shares them: functions, channels, errors, map keys, and
 // the types that isImmutableOrResource describes.
-//
-// Append and Decode copy a value through bytes, and so to another process.
 package deepcopy
 
 import (
