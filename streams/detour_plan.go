@@ -24,19 +24,17 @@ import (
 func (b *Builder) addDetours() {
 	// An application cannot start if it loses a detour that has records. Earlier versions of the
 	// library had only basic detours with a topic each, so the others must not take their place.
-	basic := slices.DeleteFunc(b.possibleDetours(), func(d *detour) bool { return !d.isBasic() })
+	basic := b.possibleDetours(true /* isBasic */)
 	b.addSuitableDetours(withSeparateTopics(b.omitUselessDetours(basic)))
 
 	// The second attempt prefers the upstream detours. They can more often share a topic, and fewer
 	// operators precede them that could make them unsuitable.
-	downstreamFirst := b.possibleDetours()
+	downstreamFirst := b.possibleDetours(false /* isBasic */)
 	slices.Reverse(downstreamFirst)
 	useful := b.omitUselessDetours(downstreamFirst)
 	slices.Reverse(useful)
 	b.addSuitableDetours(b.withSharedTopics(useful))
 }
-
-func (d *detour) isBasic() bool { return !d.to.startsStreamJoin }
 
 // addSuitableDetours adds the groups of each sub-topology in which they end the turns, and keep the results.
 func (b *Builder) addSuitableDetours(groups []detourGroup) {
@@ -88,8 +86,8 @@ func (b *Builder) withSharedTopics(detours []*detour) (groups []detourGroup) {
 }
 
 // possibleDetours returns the detours that the sub-topologies with turns offer, and that can carry
-// their records. The upstream ones come first.
-func (b *Builder) possibleDetours() []*detour {
+// their records. The upstream ones come first. It sets their field isBasic.
+func (b *Builder) possibleDetours(isBasic bool) []*detour {
 	var offered []*detour
 	g := newWaitGraph(splitSubtopologies(b.nodes))
 	takingTurns := filterNodes(g.sources, g.takesTurns)
@@ -98,7 +96,13 @@ func (b *Builder) possibleDetours() []*detour {
 			offered = append(offered, n.offeredDetours...)
 		}
 	}
+	for _, d := range offered {
+		d.isBasic = isBasic
+	}
 	return slices.DeleteFunc(offered, func(d *detour) bool {
+		if isBasic && d.to.startsStreamJoin {
+			return true
+		}
 		if g.separatesUpdatesFromLookup(d) || !d.serdesPreserveRecords() {
 			return true
 		}
@@ -178,6 +182,10 @@ func (g *flowGraph) cannotKeepOrder(source *node) bool {
 	if !source.isDetour() {
 		return false
 	}
+	beforeOrBeside := slices.Concat(ancestorsInTask(source.detourFrom...), g.pathsOfCopies(source))
+	if source.isBasicDetour && hasProcessor(beforeOrBeside) { // the second attempt considers it again
+		return true
+	}
 	// A record that a timer or a clock emits has no input record. Behind a detour it would be an
 	// input record itself, which changes the time by which its reads find rows expired, and whether
 	// they count as late.
@@ -185,6 +193,10 @@ func (g *flowGraph) cannotKeepOrder(source *node) bool {
 	return slices.ContainsFunc(ancestorsInTask(source.detourFrom...), mayEmitByClock) ||
 		g.delaysTimers(source) ||
 		g.copiesPassState(source)
+}
+
+func hasProcessor(nodes []*node) bool {
+	return slices.ContainsFunc(nodes, func(n *node) bool { return n.isUserProcessor })
 }
 
 // delaysTimers reports whether a source of one processor does not wait for a source of another, and

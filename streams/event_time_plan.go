@@ -59,6 +59,7 @@ func newWaitGraph(subs [][]*node) *flowGraph {
 				Topic:              n.topic,
 				ExtractsTimestamps: n.sourceSettings.extractTime != nil,
 				IsDetour:           n.isDetour(),
+				IsBasicDetour:      n.isBasicDetour,
 			}
 		}
 	}

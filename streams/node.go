@@ -98,6 +98,7 @@ type node struct {
 	offeredDetours       []*detour // for its inputs; Build adds those that are needed
 	parentsBeforeDetours []*node   // nil unless Build has added one of those
 	detourFrom           []*node   // for the source of a detour, the nodes whose records it continues
+	isBasicDetour        bool      // for the source of a detour; see detour.isBasic
 }
 
 // aggregatesWindows reports whether n is a windowed aggregation or a TopNWindows.

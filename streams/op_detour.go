@@ -18,6 +18,8 @@ import (
 type detour struct {
 	name     string // starts the names of its nodes and its topic
 	from, to *node  // the edge of the graph that it replaces
+	// isBasic says that earlier versions of the library choose this detour too, and may read its topic.
+	isBasic bool
 	// serdesPreserveRecords reports whether the serdes can carry the records unchanged. It may call
 	// them.
 	serdesPreserveRecords func() bool
@@ -141,6 +143,7 @@ func (detours detourGroup) add(b *Builder) {
 func (detours detourGroup) replaceEdges(sinks []*node, source *node) {
 	source.topic = detours.topic()
 	source.hasInternalTopic = true
+	source.isBasicDetour = detours[0].isBasic
 	for i, d := range detours {
 		sinks[i].topic = source.topic
 		sinks[i].hasInternalTopic = true

@@ -23,8 +23,9 @@ const (
 	// partition and the offset as unsigned varints, followed by the topic. It is empty for the output
 	// of a timer or a commit.
 	originHeaderKey = "moldau.origin"
-	// stepHeaderKey tells when a record was written to a detour. The value is two signed varints: the
-	// number of the step, and by how much the timestamp of its input record exceeds that of this record.
+	// stepHeaderKey tells when a record was written to a detour. The value has signed varints: the
+	// number of the step, by how much the timestamp of its input record exceeds that of this record,
+	// and by how much the timestamp in the topic was lowered. Earlier versions know only the first two.
 	stepHeaderKey = "moldau.step"
 	// causesHeaderKey tells from which steps a copy results. The value has causeBytes for each: the ID
 	// of a detour, the partition number of the task, and the number of the step. An element with the
@@ -68,10 +69,18 @@ func (w *DetourWriter) Send(to *Topic, r *record.Record) error {
 		w.origin.value = binary.AppendUvarint(w.origin.value, uint64(offset))
 		w.origin.value = append(w.origin.value, topic...)
 	}
+	// A broker rejects a timestamp that is far ahead of its clock, such as a due date that a processor
+	// has set. Only the header can keep that.
+	written := r.Timestamp
+	if !w.detour.flow.IsBasicDetour {
+		written = min(written, t.worker.now)
+	}
 	w.step.value = binary.AppendVarint(w.step.value[:0], int64(t.step))
 	w.step.value = binary.AppendVarint(w.step.value, int64(t.inputTime(w.detour, r)-r.Timestamp))
+	w.step.value = binary.AppendVarint(w.step.value, int64(r.Timestamp-written))
 	w.detour.lastWriteStep = t.step
 	tagged := w.step.tag(w.origin.tag(r, originHeaderKey), stepHeaderKey)
+	tagged.Timestamp = written
 	// A sub-topology without stores gets more tasks when its input grows, but the detour keeps its
 	// partitions. The new tasks then write to the partitions of others, which is harmless without
 	// state. checkDetourPartitions rules that out for a sub-topology with stores.
@@ -167,6 +176,7 @@ type detourHeaders struct {
 	origin     []byte
 	detourStep step
 	timeShift  moldau.Timestamp // from the timestamp of a record in a detour to that of its input record
+	loweredBy  moldau.Timestamp // from the timestamp in the topic of a detour to that of the record
 	causes     []byte
 }
 
@@ -189,13 +199,20 @@ func cutOrderingHeaders(headers []moldau.Header, f *Flow) (rest []moldau.Header,
 		return rest, found
 	}
 	rest, value := cutLastHeader(rest, stepHeaderKey)
-	if number, size := binary.Varint(value); size > 0 {
-		shift, _ := binary.Varint(value[size:])
-		found.detourStep = step(number)
-		found.timeShift = moldau.Timestamp(shift)
-	}
+	found.detourStep, value = cutVarint(value)
+	found.timeShift, value = cutVarint(value)
+	found.loweredBy, _ = cutVarint(value)
 	rest, found.origin = cutLastHeader(rest, originHeaderKey)
 	return rest, found
+}
+
+// cutVarint returns the signed varint at the start of b, or 0 if there is none.
+func cutVarint(b []byte) (_ moldau.Timestamp, rest []byte) {
+	value, size := binary.Varint(b)
+	if size <= 0 {
+		return 0, nil
+	}
+	return moldau.Timestamp(value), b[size:]
 }
 
 // RecordOrigin returns the position of the current input record. Behind a detour, it returns that of the

@@ -95,6 +95,7 @@ func (t *Task) loadNext(in *Input) error {
 		}
 		if in.source.Internal {
 			in.raw.Headers, in.detourHeaders = cutOrderingHeaders(in.raw.Headers, in.source.Flow)
+			in.raw.Timestamp += in.loweredBy
 		} else if in.raw.Offset == in.clock.batchStart {
 			in.clock.hasBatchStart = true
 		}

@@ -1,0 +1,51 @@
+package batchtest
+
+import (
+	"testing"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/streams"
+)
+
+// A broker would reject a timestamp that a processor has raised far beyond the wall clock.
+func TestDetourHasNoFutureTimestamps(t *testing.T) {
+	t.Parallel()
+	const shift = 1_000_000_000
+	in := newLoopInput(1, 100)
+	s := shiftTimestamps(in.stream(2, 3), shift)
+	own := func(v int64, _ streams.Opt[int64]) int64 { return v }
+	joined := streams.LeftJoinTable(s.Stream, s.Repartition().GroupByKey().Reduce(sum), own)
+	r, plan := in.start(t, derive(joined, s.want, "lookup"))
+	for _, i := range r.instances {
+		i.slowDetour.Store(true) // the records stay in the topic
+	}
+	for _, e := range in.input {
+		r.send(e)
+	}
+	r.settle()
+	count := 0
+	for _, source := range plan.Subs[0].Sources {
+		if !source.Flow.IsDetour {
+			continue
+		}
+		for _, written := range r.read(application + "-" + source.Topic) {
+			count++
+			if int64(written.Timestamp) > fixedTime().UnixMilli() {
+				t.Fatalf("a record in the detour has the timestamp %d", written.Timestamp)
+			}
+		}
+	}
+	for _, i := range r.instances {
+		i.slowDetour.Store(false)
+	}
+	r.settle()
+	results := r.read("out")
+	if count != len(in.input) || len(results) != count {
+		t.Errorf("of %d records, %d are in the detour, and %d have a result", len(in.input), count, len(results))
+	}
+	for n, e := range decodeEvents(results) {
+		if want := moldau.Timestamp(timeOf(e.value) + shift); results[n].Timestamp != want {
+			t.Errorf("a result has the timestamp %d, want %d", results[n].Timestamp, want)
+		}
+	}
+}
