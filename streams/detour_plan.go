@@ -236,9 +236,9 @@ func (g *flowGraph) describeCopiesOfDetours() {
 			flow.Copies = append(flow.Copies, g.flows[source])
 		}
 		for _, n := range g.pathsOfCopies(detour) {
-			flow.HasRetimedCopies = flow.HasRetimedCopies || n.isUserProcessor
 			if n.kind == sourceNode {
 				g.flows[n].CopyOf = append(g.flows[n].CopyOf, flow)
+				g.flows[n].HasRetimedCopies = hasProcessor(ancestorsInTask(g.otherEndOfTopic(n, sinkNode)...))
 			}
 		}
 	}

@@ -1,6 +1,7 @@
 package batchtest
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/moldau/moldau"
@@ -48,4 +49,14 @@ func TestDetourHasNoFutureTimestamps(t *testing.T) {
 			t.Errorf("a result has the timestamp %d, want %d", results[n].Timestamp, want)
 		}
 	}
+}
+
+func mergeBoth(a, b *generatedStream) *generatedStream {
+	return derive(a.Merge(b.Stream), slices.Concat(a.want, b.want), "merge", a, b)
+}
+
+// lookUpSumsOf looks s up in the sums of the even records of all by another key.
+func (g *generator) lookUpSumsOf(s, all *generatedStream) *generatedStream {
+	updates := g.rekey(withParity(all, 0))
+	return lookUp(s, generatedTable{Table: updates.GroupByKey().Reduce(sum), updates: batchFold(updates.want, sum)})
 }

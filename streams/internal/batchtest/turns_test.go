@@ -210,6 +210,14 @@ func loopsOverOwnRecords() map[string]func(loopInput) *generatedStream {
 		"processor lowers the timestamps": func(in loopInput) *generatedStream {
 			return in.lookUpOwnSums(shiftTimestamps(in.stream(2, 3, 4, 5), -50))
 		},
+		"processor lowers the timestamps of two streams": func(in loopInput) *generatedStream {
+			s := in.stream(3, 7)
+			return in.lookUpSumsOf(s, shiftTimestamps(mergeBoth(s, in.stream(2, 4, 6)), -50))
+		},
+		"processor lowers the timestamps of another stream": func(in loopInput) *generatedStream {
+			s := in.stream(3, 7)
+			return in.lookUpSumsOf(s, mergeBoth(s, shiftTimestamps(in.stream(2, 4, 6), -50)))
+		},
 		"cogroup by two keys": func(in loopInput) *generatedStream {
 			return lookUp(in.stream(7), in.cogroupByTwoKeys(in.stream(2, 3, 4, 5)))
 		},

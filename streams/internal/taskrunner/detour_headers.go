@@ -132,23 +132,39 @@ func (t *Task) newCopyWriter(f *Flow, next runWriter) *copyWriter {
 
 func (w *copyWriter) addTo(buffer *producer.Buffer, r *record.Record) {
 	causes := w.headers.value[:0]
-	if in := w.task.inputAmong(w.flow.Feeders); in != nil {
+	in := w.task.inputAmong(w.flow.Feeders)
+	if in != nil {
 		causes = append(causes, in.causes...)
 	}
 	for _, d := range w.detours {
-		if d.isBypassed {
-			continue
+		if !d.isBypassed {
+			causes = appendCause(causes, d.id, w.task.ID.Partition, w.task.step)
 		}
-		causes = appendCause(causes, d.id, w.task.ID.Partition, w.task.step)
-		if at := w.task.inputTime(d, r); d.flow.HasRetimedCopies && at > r.Timestamp {
-			causes = appendCause(causes, 0 /* detourID */, inputTimePartition, at)
-		}
+	}
+	if at := w.inputTime(in); at > r.Timestamp {
+		causes = appendCause(causes, 0 /* detourID */, inputTimePartition, at)
 	}
 	w.headers.value = causes
 	if len(causes) > 0 {
 		r = w.headers.tag(r, causesHeaderKey)
 	}
 	w.next.addTo(buffer, r)
+}
+
+// inputTime returns the time before which a copy must not be merged, or NoTimestamp if its timestamp and
+// the causes of its input suffice. in is the input of the current record, or nil for a timer or a commit.
+func (w *copyWriter) inputTime(in *Input) moldau.Timestamp {
+	at := moldau.NoTimestamp
+	if !w.flow.HasRetimedCopies || w.task.worker.instance.config.ArrivalOrder {
+		return at
+	}
+	if in != nil {
+		return in.mergeTime()
+	}
+	for _, d := range w.detours {
+		at = max(at, d.feederTime)
+	}
+	return at
 }
 
 func appendCause(causes []byte, detourID uint32, partition int32, number step) []byte {

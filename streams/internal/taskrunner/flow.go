@@ -68,10 +68,11 @@ type Flow struct {
 	// repartition topics, as a copy. Copies has those sources. A copy must not overtake its
 	// original in the detour, or a stream could find its own update in a table.
 	Copies []*Flow
-	// HasRetimedCopies is set for a detour if a processor may change the timestamps of its copies.
-	HasRetimedCopies bool
 	// CopyOf has the detours for which this repartition topic is one of the Copies, or leads to one.
 	CopyOf []*Flow
+	// HasRetimedCopies is set for a topic with CopyOf if a processor in the writing task may change
+	// the timestamps of its records.
+	HasRetimedCopies bool
 }
 
 // WatermarkInputs lists what may still deliver old records to a node of a task. The node's watermark
