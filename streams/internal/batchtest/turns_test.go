@@ -166,6 +166,7 @@ func loops() map[string]func(loopInput) *generatedStream {
 	}
 	maps.Copy(all, loopsOverOtherTables())
 	maps.Copy(all, loopsOverOwnRecords())
+	maps.Copy(all, loopsWithLoweredTimestamps())
 	return all
 }
 
@@ -207,17 +208,6 @@ func loopsOverOwnRecords() map[string]func(loopInput) *generatedStream {
 		"processor before the branches": func(in loopInput) *generatedStream {
 			return in.lookUpOwnBalances(in.foldByKey(in.stream(2, 3, 4, 5)))
 		},
-		"processor lowers the timestamps": func(in loopInput) *generatedStream {
-			return in.lookUpOwnSums(shiftTimestamps(in.stream(2, 3, 4, 5), -50))
-		},
-		"processor lowers the timestamps of two streams": func(in loopInput) *generatedStream {
-			s := in.stream(3, 7)
-			return in.lookUpSumsOf(s, shiftTimestamps(mergeBoth(s, in.stream(2, 4, 6)), -50))
-		},
-		"processor lowers the timestamps of another stream": func(in loopInput) *generatedStream {
-			s := in.stream(3, 7)
-			return in.lookUpSumsOf(s, mergeBoth(s, shiftTimestamps(in.stream(2, 4, 6), -50)))
-		},
 		"cogroup by two keys": func(in loopInput) *generatedStream {
 			return lookUp(in.stream(7), in.cogroupByTwoKeys(in.stream(2, 3, 4, 5)))
 		},
@@ -237,6 +227,34 @@ func loopsOverOwnRecords() map[string]func(loopInput) *generatedStream {
 		},
 		"joined with its groups": func(in loopInput) *generatedStream {
 			return lookUp(in.stream(2, 5), in.joinWithGroups(in.table(0)))
+		},
+	}
+}
+
+// loopsWithLoweredTimestamps has processors that lower the timestamps of the copies.
+func loopsWithLoweredTimestamps() map[string]func(loopInput) *generatedStream {
+	return map[string]func(loopInput) *generatedStream{
+		"processor lowers the timestamps": func(in loopInput) *generatedStream {
+			return in.lookUpOwnSums(shiftTimestamps(in.stream(2, 3, 4, 5), -50))
+		},
+		"processor lowers the timestamps of two streams": func(in loopInput) *generatedStream {
+			s := in.stream(3, 7)
+			return in.lookUpSumsOf(s, shiftTimestamps(mergeBoth(s, in.stream(2, 4, 6)), -50))
+		},
+		"processor lowers the timestamps of another stream": func(in loopInput) *generatedStream {
+			s := in.stream(3, 7)
+			return in.lookUpSumsOf(s, mergeBoth(s, shiftTimestamps(in.stream(2, 4, 6), -50)))
+		},
+		"lowered copies enter a second loop": func(in loopInput) *generatedStream {
+			s := shiftTimestamps(in.stream(2, 3, 4, 5), -50)
+			copies := in.repartitionByNewKey(s)
+			even := withParity(copies, 0)
+			sums := generatedTable{Table: even.GroupByKey().Reduce(sum), updates: batchFold(even.want, sum)}
+			first := lookUp(withParity(s, 1), sums)
+			first.To("other")
+			in.topics = append(in.topics, "other")
+			in.outputs = append(in.outputs, generatedOutput{topic: "other", want: first.want})
+			return in.lookUpOwnSums(copies)
 		},
 	}
 }

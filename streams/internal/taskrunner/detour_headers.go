@@ -24,8 +24,8 @@ const (
 	// of a timer or a commit.
 	originHeaderKey = "moldau.origin"
 	// stepHeaderKey tells when a record was written to a detour. The value has signed varints: the
-	// number of the step, by how much the timestamp of its input record exceeds that of this record,
-	// and by how much the timestamp in the topic was lowered. Earlier versions know only the first two.
+	// number of the step, and the fields timeShift, loweredBy and mergeDelay of detourHeaders. Earlier
+	// versions know only the first two.
 	stepHeaderKey = "moldau.step"
 	// causesHeaderKey tells from which steps a copy results. The value has causeBytes for each: the ID
 	// of a detour, the partition number of the task, and the number of the step. An element with the
@@ -78,6 +78,7 @@ func (w *DetourWriter) Send(to *Topic, r *record.Record) error {
 	w.step.value = binary.AppendVarint(w.step.value[:0], int64(t.step))
 	w.step.value = binary.AppendVarint(w.step.value, int64(t.inputTime(w.detour, r)-r.Timestamp))
 	w.step.value = binary.AppendVarint(w.step.value, int64(r.Timestamp-written))
+	w.step.value = binary.AppendVarint(w.step.value, int64(t.mergeDelay(w.detour)))
 	w.detour.lastWriteStep = t.step
 	tagged := w.step.tag(w.origin.tag(r, originHeaderKey), stepHeaderKey)
 	tagged.Timestamp = written
@@ -100,6 +101,14 @@ func (t *Task) inputTime(d *detour, r *record.Record) moldau.Timestamp {
 		return r.Timestamp
 	}
 	return d.feederTime
+}
+
+// mergeDelay returns by how much the merge time of the record that inputTime refers to exceeds its time.
+func (t *Task) mergeDelay(d *detour) moldau.Timestamp {
+	if in := t.inputAmong(d.flow.Feeders); in != nil {
+		return in.mergeTime() - in.Time
+	}
+	return d.feederMergeDelay
 }
 
 // inputAmong returns the input of the current record if it belongs to one of the sources, or else nil.
@@ -155,14 +164,15 @@ func (w *copyWriter) addTo(buffer *producer.Buffer, r *record.Record) {
 // the causes of its input suffice. in is the input of the current record, or nil for a timer or a commit.
 func (w *copyWriter) inputTime(in *Input) moldau.Timestamp {
 	at := moldau.NoTimestamp
-	if !w.flow.HasRetimedCopies || w.task.worker.instance.config.ArrivalOrder {
+	isRetimed := w.flow.HasRetimedCopies || (in != nil && in.mergeDelay > 0)
+	if !isRetimed || w.task.worker.instance.config.ArrivalOrder {
 		return at
 	}
 	if in != nil {
 		return in.mergeTime()
 	}
 	for _, d := range w.detours {
-		at = max(at, d.feederTime)
+		at = max(at, d.feederTime+d.feederMergeDelay)
 	}
 	return at
 }
@@ -193,16 +203,18 @@ type detourHeaders struct {
 	detourStep step
 	timeShift  moldau.Timestamp // from the timestamp of a record in a detour to that of its input record
 	loweredBy  moldau.Timestamp // from the timestamp in the topic of a detour to that of the record
+	mergeDelay moldau.Timestamp // from the timestamp of that input record to its mergeTime
 	causes     []byte
 }
 
 // mergeTime returns the time by which the current record is merged with other inputs. For a copy whose
-// timestamp a processor has lowered, that is the time of its input record.
+// timestamp a processor has lowered, that is the time of its input record, also behind a further detour.
 func (in *Input) mergeTime() moldau.Timestamp {
+	at := in.Time + in.mergeDelay
 	if inputTime, isLowered := findCause(in.causes, 0 /* detourID */, inputTimePartition); isLowered {
-		return max(in.Time, inputTime)
+		return max(at, inputTime)
 	}
-	return in.Time
+	return at
 }
 
 // cutOrderingHeaders removes the runtime's headers from those of a record in the repartition topic
@@ -217,7 +229,8 @@ func cutOrderingHeaders(headers []moldau.Header, f *Flow) (rest []moldau.Header,
 	rest, value := cutLastHeader(rest, stepHeaderKey)
 	found.detourStep, value = cutVarint(value)
 	found.timeShift, value = cutVarint(value)
-	found.loweredBy, _ = cutVarint(value)
+	found.loweredBy, value = cutVarint(value)
+	found.mergeDelay, _ = cutVarint(value)
 	rest, found.origin = cutLastHeader(rest, originHeaderKey)
 	return rest, found
 }

@@ -44,9 +44,10 @@ type detour struct {
 	id   uint32 // identifies the detour in the headers of copies
 	lane *Input // has the records that this task has written; nil if another task reads them
 	// feederTime is the timestamp of the feeders' last record.
-	feederTime    moldau.Timestamp
-	lastWriteStep step // no later step has written to the detour
-	isBypassed    bool
+	feederTime       moldau.Timestamp
+	feederMergeDelay moldau.Timestamp // from feederTime to the time at which that record was merged
+	lastWriteStep    step             // no later step has written to the detour
+	isBypassed       bool
 }
 
 // openDetours must run before the operators are built.

@@ -289,6 +289,7 @@ func (t *Task) advanceToRecord(in *Input) error {
 	t.startStep()
 	for _, d := range in.fedDetours {
 		d.feederTime = in.Time // the time for what caches later send through this detour
+		d.feederMergeDelay = in.mergeTime() - in.Time
 	}
 	if len(t.recordWaiters) > 0 {
 		if err := t.notifyRecordWaiters(in); err != nil {
