@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau/internal/proto/ident"
-	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
 // A task processes its sources in timestamp order. If source A writes a repartition topic that
@@ -41,15 +40,23 @@ func (b *Builder) addSuitableDetours(groups []detourGroup) {
 	if len(groups) == 0 {
 		return
 	}
+	wereSynchronous := synchronousNodes(b.nodes)
 	g, undo := b.previewDetours(groups)
 	// A sub-topology gets none of its detours if any of its sources is unsuitable.
 	unsuitable := filterNodes(g.sources, func(source *node) bool {
 		hasInvalidName := source.isDetour() && ident.CheckTopicName(source.topic) != nil
 		return hasInvalidName || g.takesTurns(source) || g.mergesWithOwnOrigin(source) || g.cannotKeepOrder(source)
 	})
+	if !groups[0][0].isBasic {
+		// An asynchronous operator must neither lose its concurrency, nor gain some that a timer would notice.
+		areSynchronous := synchronousNodes(g.nodes)
+		unsuitable = append(unsuitable, filterNodes(g.nodes, func(n *node) bool {
+			return slices.Contains(wereSynchronous, n) != slices.Contains(areSynchronous, n)
+		})...)
+	}
 	groups = slices.DeleteFunc(groups, func(detours detourGroup) bool {
 		sub := g.subOf[detours[0].to]
-		return slices.ContainsFunc(unsuitable, func(source *node) bool { return g.subOf[source] == sub })
+		return slices.ContainsFunc(unsuitable, func(n *node) bool { return g.subOf[n] == sub })
 	})
 	undo()
 	for _, detours := range groups {
@@ -64,20 +71,26 @@ func withSeparateTopics(detours []*detour) (groups []detourGroup) {
 	return groups
 }
 
-// withSharedTopics puts the detours that get their records from the same sources into one group.
+// withSharedTopics puts the detours into one group that get their records from the same sources, and
+// that must stay in order with each other.
 func (b *Builder) withSharedTopics(detours []*detour) (groups []detourGroup) {
 	if len(detours) == 0 {
 		return nil
 	}
 	g, undo := b.previewDetours(withSeparateTopics(detours)) // a detour may be the source of another
 	defer undo()
-	feeders := func(d *detour) []*taskrunner.Flow { return g.sourceFlows(upstreamSourcesInTask(d.from)) }
-	for _, d := range detours {
-		at := slices.IndexFunc(groups, func(group detourGroup) bool {
-			return slices.Equal(feeders(group[0]), feeders(d))
+	sources := filterNodes(g.nodes, func(n *node) bool { return n.isDetour() && !slices.Contains(b.nodes, n) })
+	partners := func(source *node) []*node {
+		return filterNodes(g.inOrderWith[source], func(other *node) bool {
+			return slices.Contains(sources, other) && slices.Equal(g.flows[other].Feeders, g.flows[source].Feeders)
 		})
+	}
+	var members [][]*node // the sources of each group
+	for i, d := range detours {
+		at := slices.IndexFunc(members, func(group []*node) bool { return slices.Contains(group, sources[i]) })
 		if at < 0 {
 			groups = append(groups, detourGroup{d})
+			members = append(members, reachable(partners, sources[i]))
 		} else {
 			groups[at] = append(groups[at], d)
 		}

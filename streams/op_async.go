@@ -203,28 +203,37 @@ func (m *asyncMapper[K, V, W]) drain() {
 // orderAsyncNodes keeps other records from overtaking those that an asynchronous node holds,
 // wherever the order affects results: in state stores and repartition topics.
 func orderAsyncNodes(nodes []*node) {
-	for _, async := range nodes {
-		if !async.async {
-			continue
-		}
-		for _, n := range nodes {
-			orderMatters := len(n.stores) > 0 || n.hasInternalTopic
-			if !orderMatters || !slices.Contains(n.ancestors(nil /* except */), async) {
-				continue
-			}
-			// A timer must not fire before an earlier record has been processed, so calls cannot
-			// overlap.
-			async.synchronous = async.synchronous || slices.ContainsFunc(n.stores, func(s *storeSpec) bool {
-				return s.holdsTimers
-			})
+	for _, async := range synchronousNodes(nodes) {
+		async.synchronous = true
+	}
+	for _, async := range filterNodes(nodes, func(n *node) bool { return n.async }) {
+		for _, n := range orderedNodesBehind(nodes, async) {
 			for _, source := range competingSources(nodes, n, async) {
 				// The task completes the calls in flight before each record of this source.
 				source.sourceSettings.drainFirst = true
-				// If the source feeds async too, each of its records takes both paths.
-				async.synchronous = async.synchronous || slices.Contains(async.ancestors(nil /* except */), source)
 			}
 		}
 	}
+}
+
+// synchronousNodes returns the asynchronous nodes whose calls must not overlap.
+func synchronousNodes(nodes []*node) []*node {
+	return filterNodes(nodes, func(async *node) bool {
+		return async.async && slices.ContainsFunc(orderedNodesBehind(nodes, async), func(n *node) bool {
+			// If a competing source feeds async too, each of its records takes both paths.
+			takesBothPaths := sharesNode(competingSources(nodes, n, async), async.ancestors(nil /* except */))
+			// A timer must not fire before an earlier record has been processed.
+			return takesBothPaths || hasTimers(n)
+		})
+	})
+}
+
+// orderedNodesBehind returns the nodes with a store or an internal topic that the records of async reach.
+func orderedNodesBehind(nodes []*node, async *node) []*node {
+	return filterNodes(nodes, func(n *node) bool {
+		orderMatters := len(n.stores) > 0 || n.hasInternalTopic
+		return orderMatters && slices.Contains(n.ancestors(nil /* except */), async)
+	})
 }
 
 // competingSources returns the sources whose records reach n, or a node that shares a store or an

@@ -1,6 +1,7 @@
 package batchtest
 
 import (
+	"context"
 	"slices"
 	"testing"
 
@@ -59,4 +60,23 @@ func mergeBoth(a, b *generatedStream) *generatedStream {
 func (g *generator) lookUpSumsOf(s, all *generatedStream) *generatedStream {
 	updates := g.rekey(withParity(all, 0))
 	return lookUp(s, generatedTable{Table: updates.GroupByKey().Reduce(sum), updates: batchFold(updates.want, sum)})
+}
+
+// With one topic for all branches, the asynchronous one would have to make its calls one at a time.
+func TestUnrelatedBranchesDoNotShareADetour(t *testing.T) {
+	t.Parallel()
+	identity := func(_ context.Context, _ string, v int64) (int64, error) { return v, nil }
+	in := newLoopInput(1, 200)
+	s := forwardInProcessor(in.stream(2, 3, 4, 5))
+	readers := withParity(s, 1)
+	async := derive(streams.AsyncMapValues(readers.Stream, 8, identity), readers.want, "async")
+	other := in.lookUpSumsOf(async, s)
+	other.To("other")
+	in.topics = append(in.topics, "other")
+	in.outputs = append(in.outputs, generatedOutput{topic: "other", want: other.want})
+	r, plan := in.start(t, in.lookUpOwnBalances(s))
+	r.expectFewCommits(60)
+	if err := r.compare(true, r.read); err != nil || countDetours(plan) != 2 {
+		t.Errorf("the plan has %d detours, want 2; error %v", countDetours(plan), err)
+	}
 }
