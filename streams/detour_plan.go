@@ -40,6 +40,7 @@ func (b *Builder) addSuitableDetours(groups []detourGroup) {
 	if len(groups) == 0 {
 		return
 	}
+	before := newWaitGraph(splitSubtopologies(b.nodes))
 	wereSynchronous := synchronousNodes(b.nodes)
 	g, undo := b.previewDetours(groups)
 	// A sub-topology gets none of its detours if any of its sources is unsuitable.
@@ -48,6 +49,8 @@ func (b *Builder) addSuitableDetours(groups []detourGroup) {
 		return hasInvalidName || g.takesTurns(source) || g.mergesWithOwnOrigin(source) || g.cannotKeepOrder(source)
 	})
 	if !groups[0][0].isBasic {
+		changesTies := func(source *node) bool { return g.changesTies(source, before) }
+		unsuitable = append(unsuitable, filterNodes(g.sources, changesTies)...)
 		// An asynchronous operator must neither lose its concurrency, nor gain some that a timer would notice.
 		areSynchronous := synchronousNodes(g.nodes)
 		unsuitable = append(unsuitable, filterNodes(g.nodes, func(n *node) bool {
@@ -188,6 +191,31 @@ func (g *flowGraph) mergesWithOwnOrigin(source *node) bool {
 		return g.sourcesFeeding(n)
 	}
 	return sharesNode(reachable(beforeDetour, source), reachable(beforeDetour, g.inOrderWith[source]...))
+}
+
+// changesTies reports whether a record of source and one of another source have another order at equal
+// timestamps than in before, which is the graph without the new detours.
+func (g *flowGraph) changesTies(source *node, before *flowGraph) bool {
+	isNew := func(n *node) bool { return before.flows[n] == nil }
+	feedersIfNew := func(n *node) []*node {
+		if !isNew(n) {
+			return nil
+		}
+		return g.sourcesFeeding(n)
+	}
+	origins := func(n *node) []*node { return slices.DeleteFunc(reachable(feedersIfNew, n), isNew) }
+	for _, peer := range g.inOrderWith[source] {
+		isFirst := g.flows[source].Rank < g.flows[peer].Rank
+		for _, own := range origins(source) {
+			for _, other := range origins(peer) {
+				wasFirst := before.flows[own].Rank < before.flows[other].Rank
+				if wasFirst != isFirst {
+					return true
+				}
+			}
+		}
+	}
+	return false
 }
 
 // cannotKeepOrder reports whether source is a detour that would change when records are processed.

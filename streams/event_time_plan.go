@@ -236,8 +236,20 @@ func (g *flowGraph) rankSources() {
 		for _, other := range before[n] {
 			visit(other)
 		}
+		if slices.Contains(ranked, n) { // it has followed one of those, as a detour does
+			return
+		}
 		g.flows[n].Rank = len(ranked)
 		ranked = append(ranked, n)
+		// A detour takes the place of its feeders. The basic ones keep the ranks that they always had.
+		isUnranked := func(feeder *node) bool { return !slices.Contains(ranked, feeder) }
+		for _, detour := range filterNodes(g.sources, (*node).isDetour) {
+			feeders := g.sourcesFeeding(detour)
+			followsN := slices.Contains(feeders, n) && !slices.ContainsFunc(feeders, isUnranked)
+			if followsN && !detour.isBasicDetour {
+				visit(detour)
+			}
+		}
 	}
 	for _, n := range g.sources {
 		visit(n)

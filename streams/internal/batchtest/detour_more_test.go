@@ -7,6 +7,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/serde"
 )
 
 // A broker would reject a timestamp that a processor has raised far beyond the wall clock.
@@ -79,4 +80,17 @@ func TestUnrelatedBranchesDoNotShareADetour(t *testing.T) {
 	if err := r.compare(true, r.read); err != nil || countDetours(plan) != 2 {
 		t.Errorf("the plan has %d detours, want 2; error %v", countDetours(plan), err)
 	}
+}
+
+// Only one of two merged streams gets a detour. It must still go first at equal timestamps.
+func TestDetourKeepsTies(t *testing.T) {
+	t.Parallel()
+	toOneKey := textProcessor{process: func(c *textContext, r textRecord) error {
+		c.Forward(textRecord{Key: "key", Value: r.Value})
+		return nil
+	}}
+	expectSameWithoutDetour(t, func(in, other textStream, keys serde.Serde[string]) textStream {
+		direct := toOneKey.addTo(in.WithKeySerde(keys).Merge(other))
+		return toOneKey.addTo(direct.Merge(in.Repartition()))
+	})
 }

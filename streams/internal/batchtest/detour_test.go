@@ -301,11 +301,11 @@ func TestDetourDoesNotDelayTimers(t *testing.T) {
 
 // expectSameWithoutDetour compares the results for a backlog. The topology gets a key serde for its direct
 // branch, which allows a detour in one run and rules it out in another.
-func expectSameWithoutDetour(t *testing.T, topology func(in textStream, keys serde.Serde[string]) textStream) {
+func expectSameWithoutDetour(t *testing.T, topology func(in, other textStream, keys serde.Serde[string]) textStream) {
 	t.Helper()
 	results := func(keys serde.Serde[string], isBounded bool, wantDetours int) (values []string) {
 		b := streams.NewBuilder()
-		topology(textSource(b, "in"), keys).WithKeySerde(serde.String).To("out")
+		topology(textSource(b, "in"), textSource(b, "other"), keys).WithKeySerde(serde.String).To("out")
 		plan := build(t, b).Plan()
 		if got := countDetours(plan); got != wantDetours {
 			t.Errorf("the plan has %d detours, want %d", got, wantDetours)
@@ -313,6 +313,7 @@ func expectSameWithoutDetour(t *testing.T, topology func(in textStream, keys ser
 		r := newTextRun(t, 1)
 		for n := range 30 {
 			r.put("in", 0, minute(25*n), fmt.Sprint(n%4))
+			r.put("other", 0, minute(25*n), "other")
 		}
 		config := textConfig()
 		config.Bounded = isBounded
@@ -337,7 +338,7 @@ func expectSameWithoutDetour(t *testing.T, topology func(in textStream, keys ser
 // The copies of a detour's records may come from timers.
 func TestDetourWithCopiesFromTimers(t *testing.T) {
 	t.Parallel()
-	expectSameWithoutDetour(t, func(in textStream, keys serde.Serde[string]) textStream {
+	expectSameWithoutDetour(t, func(in, _ textStream, keys serde.Serde[string]) textStream {
 		reminders := remind(in, "reminders").GroupByKey().Count()
 		return streams.JoinTable(in.WithKeySerde(keys), reminders, func(_ string, count int64) string {
 			return fmt.Sprint(count)
