@@ -233,6 +233,7 @@ func (g *flowGraph) cannotKeepOrder(source *node) bool {
 	mayEmitByClock := func(n *node) bool { return n.timersMayForward || n.maxOutputDelay > 0 || n.deletesExpiredRows }
 	return slices.ContainsFunc(ancestorsInTask(source.detourFrom...), mayEmitByClock) ||
 		g.delaysTimers(source) ||
+		g.letsTimersSplitRecords(source) ||
 		g.copiesPassState(source)
 }
 
@@ -251,6 +252,16 @@ func (g *flowGraph) delaysTimers(detour *node) bool {
 		runsAhead := func(other *node) bool { return g.runsAheadOf(other, source) }
 		return slices.Contains(results, source) && slices.ContainsFunc(sources, runsAhead)
 	})
+}
+
+// letsTimersSplitRecords reports whether a timer could notice that only some branches of a shared detour
+// have got a record. Each branch has a record of its own in the topic, and timers fire between records.
+func (g *flowGraph) letsTimersSplitRecords(detour *node) bool {
+	if len(detour.detourFrom) == 1 {
+		return false
+	}
+	forwardsInTask := func(n *node) bool { return n.timersMayForward && g.subOf[n] == g.subOf[detour] }
+	return hasProcessor(descendantsInTask(detour)) || slices.ContainsFunc(g.nodes, forwardsInTask)
 }
 
 // copiesPassState reports whether the copies of a detour's records pass state between two

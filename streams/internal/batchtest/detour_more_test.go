@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams"
@@ -93,4 +94,38 @@ func TestDetourKeepsTies(t *testing.T) {
 		direct := toOneKey.addTo(in.WithKeySerde(keys).Merge(other))
 		return toOneKey.addTo(direct.Merge(in.Repartition()))
 	})
+}
+
+func TestTimerDoesNotFireBetweenBranches(t *testing.T) {
+	t.Parallel()
+	records := 0
+	ticks := 0
+	b := streams.NewBuilder()
+	in := textSource(b, "in")
+	copies := in.Filter(func(string, string) bool { return false }).Repartition()
+	textProcessor{
+		init: func(c *textContext) error {
+			c.ScheduleStreamTime(time.Minute, func(time.Time) error {
+				ticks++
+				if records%2 == 1 {
+					t.Errorf("a timer fires after %d records, between the two branches", records)
+				}
+				return nil
+			})
+			return nil
+		},
+		process: func(*textContext, textRecord) error {
+			records++
+			return nil
+		},
+	}.addTo(in.Merge(copies).Merge(in))
+	r := newTextRun(t, 1)
+	r.start(1, build(t, b).Plan(), textConfig())
+	for n := range 20 {
+		r.put("in", 0, minute(n), "a")
+		r.settle() // the watermark keeps up with the records
+	}
+	if records != 40 || ticks == 0 {
+		t.Errorf("got %d records and %d timers, want 40 and some", records, ticks)
+	}
 }
