@@ -1,6 +1,7 @@
 package streams
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/moldau/moldau/internal/proto/ident"
@@ -56,6 +57,7 @@ func (b *Builder) addSuitableDetours(groups []detourGroup) {
 		unsuitable = append(unsuitable, filterNodes(g.nodes, func(n *node) bool {
 			return slices.Contains(wereSynchronous, n) != slices.Contains(areSynchronous, n)
 		})...)
+		unsuitable = append(unsuitable, b.targetsOfConflictingDetours(groups)...)
 	}
 	groups = slices.DeleteFunc(groups, func(detours detourGroup) bool {
 		sub := g.subOf[detours[0].to]
@@ -65,6 +67,21 @@ func (b *Builder) addSuitableDetours(groups []detourGroup) {
 	for _, detours := range groups {
 		detours.add(b)
 	}
+}
+
+// targetsOfConflictingDetours returns the operators whose detours would share a name or a schema subject
+// with another one. A detour is named after an operator or a store, and those may have the same name.
+func (b *Builder) targetsOfConflictingDetours(groups []detourGroup) (targets []*node) {
+	isTaken := maps.Clone(b.names)
+	for _, detours := range groups {
+		for _, d := range detours {
+			if isTaken[d.sinkName()] || detours.mixesSchemas() {
+				targets = append(targets, d.to)
+			}
+			isTaken[d.sinkName()] = true
+		}
+	}
+	return targets
 }
 
 func withSeparateTopics(detours []*detour) (groups []detourGroup) {

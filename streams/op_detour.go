@@ -1,6 +1,7 @@
 package streams
 
 import (
+	"reflect"
 	"slices"
 
 	"github.com/moldau/moldau/internal/proto/record"
@@ -23,6 +24,8 @@ type detour struct {
 	// serdesPreserveRecords reports whether the serdes can carry the records unchanged. It may call
 	// them.
 	serdesPreserveRecords func() bool
+	// boundKeys and boundValues are the serdes if they depend on their topic, and otherwise nil.
+	boundKeys, boundValues any
 	// route makes the records of the edge pass sink and source, and returns what reads them from the
 	// topic. isShared says that other detours use the topic too.
 	route func(sink, source *node, isShared bool) sourceOpener
@@ -49,6 +52,12 @@ func (s Stream[K, V]) detourOfLastChild() *detour {
 	}
 	child := len(out.children) - 1
 	d := &detour{from: out.node}
+	if dependsOnTopic(keys) {
+		d.boundKeys = keys
+	}
+	if dependsOnTopic(values) {
+		d.boundValues = values
+	}
 	// Without a declared serde, Builder.UseJSON may supply JSON. A type that encodes itself can
 	// lose data that way, as time.Time loses its location. That is accepted only if the user has
 	// chosen the serde.
@@ -117,11 +126,32 @@ func (detours detourGroup) topic() string {
 	return name + taskrunner.DetourTopicSuffix
 }
 
+// mixesSchemas reports whether the detours may register different schemas for their topic, which a
+// registry would reject as incompatible versions of one subject.
+func (detours detourGroup) mixesSchemas() bool {
+	mayDiffer := func(a, b any) bool {
+		if a == nil || b == nil {
+			return false
+		}
+		return !reflect.ValueOf(a).Comparable() || a != b
+	}
+	for i, d := range detours {
+		for _, other := range detours[:i] {
+			if mayDiffer(d.boundKeys, other.boundKeys) || mayDiffer(d.boundValues, other.boundValues) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func (d *detour) sinkName() string { return d.name + "-detour-sink" }
+
 // add puts the nodes and the topic of the detours into the topology.
 func (detours detourGroup) add(b *Builder) {
 	var sinks []*node
 	for _, d := range detours {
-		sinks = append(sinks, b.addNamedNode(sinkNode, d.name+"-detour-sink"))
+		sinks = append(sinks, b.addNamedNode(sinkNode, d.sinkName()))
 		d.to.parentsBeforeDetours = d.to.parentsWithoutDetours()
 		d.to.offeredDetours = slices.DeleteFunc(d.to.offeredDetours, func(other *detour) bool { return other == d })
 	}

@@ -65,7 +65,9 @@ func Offset(d time.Duration) FixedWindowOption {
 // the clock skips is at the moment of the change.
 //
 // If the advance divides an hour, all windows keep their size, and the zone only aligns them with
-// its full hours. All instances need the same rules for the zone; see package time/tzdata.
+// its full hours in January 2025. On Lord Howe Island, whose clocks change by 30 minutes, hourly
+// windows thus start at half past in winter. All instances need the same rules for the zone; see
+// package time/tzdata.
 func InZone(zone *time.Location) FixedWindowOption {
 	return optionFunc(func(o *options) { o.zone = Some(zone) })
 }

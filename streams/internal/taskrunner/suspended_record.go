@@ -67,8 +67,12 @@ func (t *Task) Suspend() SuspendedRecord {
 			raw:            in.raw.Clone(),
 			// If the record has passed a topic through which the task sends records to itself (a
 			// detour), or repartition topics, these say from which input records it results.
-			detourHeaders: detourHeaders{origin: slices.Clone(in.origin), causes: slices.Clone(in.causes)},
-			suspended:     true,
+			detourHeaders: detourHeaders{
+				origin:     slices.Clone(in.origin),
+				causes:     slices.Clone(in.causes),
+				mergeDelay: in.mergeDelay,
+			},
+			suspended: true,
 		}
 		s.in.Headers = s.in.raw.Headers
 	}
