@@ -298,12 +298,8 @@ const boundsTimeout = 2 * time.Second
 func (pp *progressPoller) fetchBounds(ctx context.Context, partitions []moldau.TopicPartition,
 	previous *progressSnapshot) ([]cluster.Bounds, error) {
 	c := pp.instance.cluster
-	byLeader := make(map[ident.BrokerID][]moldau.TopicPartition)
-	for _, p := range partitions {
-		leader := c.Leader(p)
-		byLeader[leader] = append(byLeader[leader], p)
-	}
-	if len(byLeader) <= 1 {
+	groups := pp.instance.splitByLeader(partitions)
+	if len(groups) <= 1 {
 		return updateBounds(ctx, c, partitions, previous)
 	}
 	fetch := func(partitions []moldau.TopicPartition) ([]cluster.Bounds, error) {
@@ -315,7 +311,6 @@ func (pp *progressPoller) fetchBounds(ctx context.Context, partitions []moldau.T
 		return bounds, err
 	}
 	// Ask each leader separately, to find those that respond.
-	groups := slices.Collect(maps.Values(byLeader))
 	errs := make([]error, len(groups))
 	var probes sync.WaitGroup
 	for n, group := range groups {
@@ -345,6 +340,16 @@ func (pp *progressPoller) fetchBounds(ctx context.Context, partitions []moldau.T
 	// the high watermark of another.
 	bounds, err := fetch(reachable)
 	return append(bounds, unknown...), err
+}
+
+// splitByLeader returns a group of partitions for each leader, so that a hung broker delays only its own.
+func (i *Instance) splitByLeader(partitions []moldau.TopicPartition) [][]moldau.TopicPartition {
+	byLeader := make(map[ident.BrokerID][]moldau.TopicPartition)
+	for _, p := range partitions {
+		leader := i.cluster.Leader(p)
+		byLeader[leader] = append(byLeader[leader], p)
+	}
+	return slices.Collect(maps.Values(byLeader))
 }
 
 // logStartInterval is the time between the polls that also fetch the log start offsets. They matter

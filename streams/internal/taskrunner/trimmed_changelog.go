@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // A changelog is trimmed if DeleteRecords or retention has removed records that its store needs. No
@@ -46,14 +45,9 @@ func (i *Instance) PollLogStarts(ctx context.Context) {
 // fetchLogStarts returns where the changelogs of tasks start. With an error, it returns the offsets of
 // the leaders that have responded.
 func (i *Instance) fetchLogStarts(ctx context.Context, tasks []TaskID) (logStarts, error) {
-	byLeader := make(map[ident.BrokerID][]moldau.TopicPartition)
-	for _, p := range i.changelogs(tasks) {
-		leader := i.cluster.Leader(p)
-		byLeader[leader] = append(byLeader[leader], p)
-	}
 	ctx, cancel := context.WithTimeout(ctx, optionalRequestTimeout)
 	defer cancel()
-	groups := slices.Collect(maps.Values(byLeader))
+	groups := i.splitByLeader(i.changelogs(tasks))
 	results := make([]logStarts, len(groups))
 	errs := make([]error, len(groups))
 	var requests sync.WaitGroup
