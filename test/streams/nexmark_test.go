@@ -21,7 +21,8 @@ import (
 // TestNexmark processes a backlog of Nexmark events and compares the output with the reference
 // results. No record may be dropped as late because other partitions were read faster.
 func TestNexmark(t *testing.T) {
-	address := subject.Start(t, t.TempDir(), "group.initial.rebalance.delay.ms=0").Address
+	// The events have old timestamps, and retention runs at once if the machine's disk is low on space.
+	address := subject.Start(t, t.TempDir(), "group.initial.rebalance.delay.ms=0", "log.retention.ms=-1").Address
 	client, err := kgo.NewClient(kgo.SeedBrokers(address))
 	if err != nil {
 		t.Fatal(err)

@@ -52,9 +52,13 @@ func newProducer(c *client) int64 {
 	return resp.ProducerID
 }
 
+// startTimeMs is the timestamp of idempotent batches, so that a retry has the same bytes. It is recent,
+// because retention runs at once if the machine's disk is low on space.
+var startTimeMs = time.Now().UnixMilli()
+
 // idempotentBatch returns a batch of n records from an idempotent producer.
 func idempotentBatch(producer int64, epoch int16, sequence int32, n int) batch {
-	b := batch{idempotent: true, producer: producer, epoch: epoch, sequence: sequence, timestampMs: 1_700_000_000_000}
+	b := batch{idempotent: true, producer: producer, epoch: epoch, sequence: sequence, timestampMs: startTimeMs}
 	for i := range n {
 		b.values = append(b.values, fmt.Sprint("value ", i))
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -28,6 +29,9 @@ const (
 	// timeout limits every wait. It is generous because the machine may be busy.
 	timeout = time.Minute
 )
+
+// lowSpaceWarning matches the line of /healthz that depends on the machine's disk.
+var lowSpaceWarning = regexp.MustCompile(`warning: log directory .* is low on space.*\n`)
 
 // TestRollingUpgrade replaces three nodes of the previous build one by one, while clients write in
 // transactions and a group copies their records. In each mix of builds, every node leads partitions,
@@ -68,7 +72,8 @@ func TestRollingUpgrade(t *testing.T) {
 	load.finish(c)
 	for _, n := range c.nodes {
 		c.await("a node without warnings", func(context.Context) error {
-			if code, body := n.Page("/healthz"); code != http.StatusOK || body != "healthy\n" {
+			code, body := n.Page("/healthz")
+			if code != http.StatusOK || lowSpaceWarning.ReplaceAllString(body, "") != "healthy\n" {
 				return errors.New(body)
 			}
 			return nil
