@@ -96,7 +96,8 @@ type Config struct {
 	// ArrivalOrder processes each record without waiting for older ones, like max.task.idle.ms=-1, so
 	// that a slow or failed instance does not delay the others. Windows and stream-stream joins still
 	// follow the watermarks and lose nothing, but a stream-table join may see an older or newer row.
-	// Records behind the open transaction of a failed instance still wait; see TransactionTimeout.
+	// Tasks also read past a transaction that has been open in a repartition topic for 100 ms longer
+	// than CommitInterval, and come back to its records if it commits.
 	ArrivalOrder bool
 	// IdleTimeout is how long an input partition may have no records before it stops holding back
 	// the watermark, the event time that all input has reached. If it later receives records for

@@ -38,6 +38,7 @@ func TestApacheKafka(t *testing.T) {
 	}
 	t.Run("scale", func(t *testing.T) { scale(t, b.Address) })
 	t.Run("warm-up", func(t *testing.T) { warmUp(t, b.Address) })
+	t.Run("hung instance", func(t *testing.T) { hungInstance(t, b.Address) })
 	t.Run("truncated log", func(t *testing.T) { testInputTruncated(t, b.Address, b.DataDir, b) })
 	t.Run("kills", func(t *testing.T) { runWithFaults(t, b.Address, b, freezeCounter, killCounter) })
 }

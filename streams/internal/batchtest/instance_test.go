@@ -34,6 +34,10 @@ type instance struct {
 	splitsBatches bool
 	// beforeAllOffsets, if set, is called for each request for all offsets of a group.
 	beforeAllOffsets func(group string)
+	// beforeEndTransaction, if set, is called once, when the instance is about to end a transaction.
+	beforeEndTransaction func()
+	// fetchesOneBatch limits uncommitted fetches to one batch for each partition.
+	fetchesOneBatch bool
 
 	cutOff       atomic.Bool  // requests for the offsets fail
 	slowDetour   atomic.Bool  // fetches return nothing for detours

@@ -33,6 +33,7 @@ type scenario struct {
 	chained      bool  // another application writes the streams
 	days         bool  // timestamps count days, and time windows are calendar months
 	arrivalOrder bool
+	hangs        bool // instances hang during transactions; it needs arrivalOrder
 	loops        bool // many operators have a repartition topic that leads back to their task
 	jitter       bool // the records are out of order within the grace period
 	late         lateness
@@ -82,6 +83,8 @@ func TestImperfectInput(t *testing.T) {
 		"chained":          {chained: true, lagging: true},
 		"months":           {days: true},
 		"arrival order":    {arrivalOrder: true, lagging: true},
+		"hangs":            {arrivalOrder: true, hangs: true, lagging: true},
+		"hangs in loops":   {arrivalOrder: true, hangs: true, loops: true},
 		"loops":            {loops: true, lagging: true, outliers: 1},
 		"unordered loops":  {loops: true, arrivalOrder: true, lagging: true},
 		"jittered loops":   {loops: true, jitter: true, lagging: true, outliers: 1},
@@ -270,7 +273,12 @@ func runScenario(t *testing.T, seed uint64, s scenario, timeout time.Duration) *
 	r := &scenarioRun{generatedRun: &generatedRun{generator: g, t: t, cluster: memory.New()}}
 	r.isSteady = s.late != 0 && seed%2 == 0
 	instances := 1 + int((seed+1)%3)
+	if s.hangs {
+		instances = 2 + int(seed%2)
+		config.Clock = newSkippingClock()
+	}
 	r.start(instances, build(t, g.b).Plan(), config)
+	r.instances[0].fetchesOneBatch = true
 	if s.chained {
 		r.startUpstream(config)
 	}
@@ -278,12 +286,20 @@ func runScenario(t *testing.T, seed uint64, s scenario, timeout time.Duration) *
 	if s.partitions == widePartitions || seed%4 == 3 {
 		maxStep = len(g.input)
 	}
-	for input := g.input; len(input) > 0; r.takeRandomStep() {
+	input := g.input
+	sendMore := func() {
 		count := min(len(input), 1+g.IntN(maxStep))
 		for _, e := range input[:count] {
 			r.send(e)
 		}
 		input = input[count:]
+	}
+	for len(input) > 0 {
+		sendMore()
+		if s.hangs {
+			r.hangRandomInstance(r.instances, sendMore)
+		}
+		r.takeRandomStep()
 	}
 	r.sendTicks()
 	if s.chained {

@@ -48,6 +48,8 @@ type Cluster interface {
 	// some leaders fail, it omits their partitions and returns no error. Every other partition has a
 	// response, even without new data.
 	Fetch(ctx context.Context, from []Position, wait time.Duration) ([]Fetched, error)
+	// FetchUncommitted is like Fetch with read_uncommitted isolation.
+	FetchUncommitted(ctx context.Context, from []Position, wait time.Duration) ([]Fetched, error)
 	// Bounds returns the start and end offsets of partitions.
 	Bounds(ctx context.Context, partitions []moldau.TopicPartition) ([]Bounds, error)
 	// UpdateBounds is like Bounds for partitions whose earlier bounds are known. It needs fewer
@@ -189,11 +191,14 @@ func PartitionsOf(bounds []Bounds) []moldau.TopicPartition {
 // Fetched is the fetch response for one partition.
 type Fetched struct {
 	moldau.TopicPartition
-	ID         ident.TopicID // zero if the broker has no topic IDs
-	Code       errcode.Code
-	Records    []byte // batches, of which the last may be partial; never modified
-	Aborted    []Aborted
-	LastStable moldau.Offset
+	ID            ident.TopicID // zero if the broker has no topic IDs
+	Code          errcode.Code
+	Records       []byte // batches, of which the last may be partial; never modified
+	Aborted       []Aborted
+	LastStable    moldau.Offset
+	HighWatermark moldau.Offset
+	// Uncommitted is set by FetchUncommitted. Records may then pass LastStable, and Aborted is empty.
+	Uncommitted bool
 	// Diverged is set if the log was truncated below the fetch position. It is the point after
 	// which the broker's log differs from the records already read.
 	Diverged *Position

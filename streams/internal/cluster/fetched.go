@@ -9,16 +9,10 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// CommittedBatches returns the data batches of f, without control batches and aborted transactions,
-// and the next fetch position. That position can be well past the last returned record.
-func (f *Fetched) CommittedBatches(from Position) (batches []record.Batch, next Position, err error) {
+// AllBatches returns the complete batches of f that have offsets at or after from, and the next fetch
+// position. With an error, it returns those before the corrupt one.
+func (f *Fetched) AllBatches(from Position) (batches []record.Batch, next Position, err error) {
 	next = from
-	aborted := make(map[ident.ProducerID]moldau.Offset) // first offset of the producer's next aborted transaction
-	for _, a := range f.Aborted {
-		if first, ok := aborted[a.Producer]; !ok || a.First < first {
-			aborted[a.Producer] = a.First
-		}
-	}
 	for rest := f.Records; len(rest) > 0; {
 		var b record.Batch
 		b, rest, err = record.Split(rest)
@@ -31,11 +25,27 @@ func (f *Fetched) CommittedBatches(from Position) (batches []record.Batch, next 
 		if err != nil {
 			return batches, next, fmt.Errorf("read %v at offset %d: %w", f.TopicPartition, next.Offset, err)
 		}
-		last := b.LastOffset()
-		if last < next.Offset {
+		if b.LastOffset() < next.Offset {
 			continue
 		}
-		next.Offset, next.Epoch = last+1, b.LeaderEpoch()
+		next.Offset = b.LastOffset() + 1
+		next.Epoch = b.LeaderEpoch()
+		batches = append(batches, b)
+	}
+	return batches, next, nil
+}
+
+// CommittedBatches returns the data batches of f, without control batches and aborted transactions,
+// and the next fetch position. That position can be well past the last returned record.
+func (f *Fetched) CommittedBatches(from Position) (batches []record.Batch, next Position, err error) {
+	aborted := make(map[ident.ProducerID]moldau.Offset) // first offset of the producer's next aborted transaction
+	for _, a := range f.Aborted {
+		if first, ok := aborted[a.Producer]; !ok || a.First < first {
+			aborted[a.Producer] = a.First
+		}
+	}
+	all, next, err := f.AllBatches(from)
+	for _, b := range all {
 		first, isAborted := aborted[b.ProducerID()]
 		isAborted = isAborted && b.IsTransactional() && b.BaseOffset() >= first
 		switch {
@@ -43,7 +53,7 @@ func (f *Fetched) CommittedBatches(from Position) (batches []record.Batch, next 
 			if isAborted { // this transaction has ended; look for the producer's next aborted one
 				delete(aborted, b.ProducerID())
 				for _, a := range f.Aborted {
-					if a.Producer == b.ProducerID() && a.First > last {
+					if a.Producer == b.ProducerID() && a.First > b.LastOffset() {
 						if first, ok := aborted[a.Producer]; !ok || a.First < first {
 							aborted[a.Producer] = a.First
 						}
@@ -54,7 +64,7 @@ func (f *Fetched) CommittedBatches(from Position) (batches []record.Batch, next 
 			batches = append(batches, b)
 		}
 	}
-	return batches, next, nil
+	return batches, next, err
 }
 
 // IsCompacted reports whether f shows that compaction may have removed a record in [start, end).

@@ -181,7 +181,8 @@ func (in *Input) readRecord() (bool, error) {
 		if more {
 			return true, nil
 		}
-		b, from := in.queue.pop()
+		popped := in.queue.pop()
+		b, from := popped.Batch, popped.from
 		if b == nil { // skip trailing markers, or an idle group would report lag
 			if from.Offset != in.position {
 				in.position, in.epoch = from.Offset, from.Epoch
@@ -246,8 +247,7 @@ func (p *inputPartition) floor() moldau.Timestamp { return min(p.recent[0], p.re
 // floor, whose delay would add up over a chain of repartition topics.
 func (p *inputPartition) writersFloor() moldau.Timestamp {
 	hasWriterLanes := p.split != nil && len(p.lanes) != 1
-	// Nothing is known about records without a writer, which lane 0 has or may have missed.
-	if !hasWriterLanes || !p.lanes[0].isEmpty() || p.lanes[0].isBehind() {
+	if !hasWriterLanes || p.hasUnnamedRecords() { // nothing is known about those
 		return moldau.NoTimestamp
 	}
 	lowest := maxTimestamp

@@ -3,6 +3,7 @@ package taskrunner
 import (
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/record"
@@ -19,6 +20,11 @@ import (
 // records while it searches for those of the other. Each lane remembers how far it has been filled,
 // and the reader fetches again from there when the lane runs empty. Memory is thus bounded, and
 // writers never wait for readers.
+
+// needsLanes reports whether the reader of a repartition topic splits it into lanes.
+func (c *Config) needsLanes(reader *Flow) bool {
+	return reader.Ordered || c.readsPastOpenTransactions()
+}
 
 // maxLanes is more than the partitions that a topic can have in practice.
 const maxLanes = 1 << 20
@@ -37,7 +43,9 @@ type lane struct {
 	bytes     int           // memory of the current and the unread runs
 	scanned   moldau.Offset // the lane's records below this offset are processed or in its runs
 	lastBatch moldau.Offset // base offset of the batch that the lane was last charged for
-	skipping  bool          // the lane is full, and takes no more runs of the current batch
+	skipping  bool          // the lane takes no more runs of the current batch
+	// stoppedBy is set if the lane cannot continue until the transaction of that batch has ended.
+	stoppedBy *passedBatch
 
 	// writerWatermark is the lowest timestamp that is still expected from the lane's writer.
 	writerWatermark moldau.Timestamp
@@ -148,6 +156,14 @@ func (in *Input) readFromRuns() (bool, error) {
 // other lanes were filled.
 func (in *Input) isBehind() bool { return in.scanned < in.split.scanned }
 
+// awaitsTransaction reports whether the lane cannot continue until a transaction has ended.
+func (in *Input) awaitsTransaction() bool {
+	if in.stoppedBy != nil && in.queue.isDecided(*in.stoppedBy) {
+		in.stoppedBy = nil
+	}
+	return in.stoppedBy != nil
+}
+
 // fillLanes moves one batch from the queue into the lanes of p, if an empty lane needs it. It
 // reports whether anything changed.
 func (t *Task) fillLanes(p *inputPartition) (bool, error) {
@@ -155,7 +171,12 @@ func (t *Task) fillLanes(p *inputPartition) (bool, error) {
 	// needs a batch only if it is behind or if there is no other lane.
 	from, needed := maxOffset, len(p.lanes) == 1
 	for _, in := range p.lanes {
-		if in.isEmpty() {
+		switch {
+		case !in.isEmpty():
+		case in.awaitsTransaction(): // the queue must be read on without a gap, to find the marker
+			from = min(from, p.split.offset)
+			needed = true
+		default:
 			from = min(from, in.scanned)
 			needed = needed || in.index > 0 || in.isBehind()
 		}
@@ -163,11 +184,18 @@ func (t *Task) fillLanes(p *inputPartition) (bool, error) {
 	if !needed || from == maxOffset {
 		return false, nil
 	}
+	// Unless the lanes are merged by timestamp, they hold one batch at a time. That keeps the order of the log.
+	isOrdered := p.source.Flow.Ordered
+	if !isOrdered && slices.ContainsFunc(p.lanes, func(in *Input) bool { return !in.isEmpty() }) {
+		return false, nil
+	}
 	s := p.split
 	// Move the fetch position if the lane needs earlier records, or later ones that are not
 	// fetched.
-	if from < s.offset || (from > s.offset && !p.queue.hasFetched(from)) {
-		s.full = false
+	needsEarlier := from < s.offset
+	needsLater := from > s.offset && !p.queue.hasFetched(from)
+	if needsEarlier || needsLater {
+		s.full = !isOrdered // an unordered partition has no room for a second batch
 		// Use the queued batches first, because the move discards them. Otherwise each batch could
 		// need a fetch of its own.
 		for n := p.queue.batchCount(); n > 0 && !s.full; n-- {
@@ -186,9 +214,10 @@ func (t *Task) fillLanes(p *inputPartition) (bool, error) {
 // position changed.
 func (t *Task) splitNextBatch(p *inputPartition) (bool, error) {
 	s := p.split
-	b, at := p.queue.pop()
+	b := p.queue.pop()
+	at := b.from
 	start, end := at.Offset, at.Offset
-	if b != nil {
+	if b.Batch != nil {
 		start = max(start, b.BaseOffset())
 		end = b.LastOffset() + 1
 	}
@@ -199,7 +228,7 @@ func (t *Task) splitNextBatch(p *inputPartition) (bool, error) {
 	if end == s.offset {
 		return false, nil
 	}
-	if b != nil {
+	if b.Batch != nil {
 		if err := t.splitBatch(p, b); err != nil {
 			return false, fmt.Errorf("task %v: %w", t.ID, err)
 		}
@@ -237,6 +266,7 @@ func (p *inputPartition) truncateLanes(end moldau.Offset) {
 		in.next = min(in.next, end)
 		in.known = nil
 		in.awaited = nil
+		in.stoppedBy = nil
 		in.runs = nil
 		in.remaining = 0
 		in.charged = 0
@@ -248,12 +278,12 @@ func (p *inputPartition) truncateLanes(end moldau.Offset) {
 const noLane = -1
 
 // splitBatch appends the runs of b to their lanes.
-func (t *Task) splitBatch(p *inputPartition, b record.Batch) error {
+func (t *Task) splitBatch(p *inputPartition, b queuedBatch) error {
 	var cursor record.Cursor
-	if err := p.openBatch(&cursor, b); err != nil {
+	if err := p.openBatch(&cursor, b.Batch); err != nil {
 		return err
 	}
-	size := len(b) + cursor.DecompressedBytes()
+	size := len(b.Batch) + cursor.DecompressedBytes()
 	lane := 0
 	run := recordRun{cursor: cursor.Fork()}
 	var r record.Record
@@ -276,7 +306,7 @@ func (t *Task) splitBatch(p *inputPartition, b record.Batch) error {
 		if !more || next != lane {
 			if run.count > 0 && lane != noLane {
 				t.addLanes(p, lane+1)
-				t.appendRun(p.lanes[lane], run, b.BaseOffset(), size)
+				t.appendRun(p.lanes[lane], run, b, size)
 			}
 			if !more {
 				return nil
@@ -293,23 +323,30 @@ func (t *Task) splitBatch(p *inputPartition, b record.Batch) error {
 	}
 }
 
-// appendRun adds a run to a lane, unless the lane already has it, has missed earlier records, or is
-// full. A lane is charged for the whole batch, because one run keeps all of it in memory.
-func (t *Task) appendRun(in *Input, run recordRun, batch moldau.Offset, batchBytes int) {
+// appendRun adds a committed run to a lane, unless the lane already has it, has missed earlier records,
+// or is full. A lane is charged for the whole batch, because one run keeps all of it in memory.
+func (t *Task) appendRun(in *Input, run recordRun, b queuedBatch, batchBytes int) {
 	if in.scanned < in.split.offset || in.skipping || run.last < in.scanned {
 		return
 	}
+	in.stoppedBy = in.blockerOf(run, b)
+	if in.stoppedBy != nil {
+		in.stopAt(run)
+		if in.index == 0 {
+			in.stopWriterLanes(run)
+		}
+		return
+	}
 	run.bytes = runOverhead
-	if in.lastBatch != batch {
+	if in.lastBatch != b.BaseOffset() {
 		limit := t.worker.instance.perSplitPartition()
 		// A lane is full if the partition is above its limit and the lane has more than its share.
 		if in.split.bytes > limit && in.bytes > limit/len(in.lanes) && !in.isEmpty() {
-			in.scanned = max(in.scanned, run.first)
-			in.skipping = true
+			in.stopAt(run)
 			in.split.full = true
 			return
 		}
-		in.lastBatch = batch
+		in.lastBatch = b.BaseOffset()
 		run.bytes += batchBytes
 	}
 	if in.isEmpty() {
@@ -318,6 +355,39 @@ func (t *Task) appendRun(in *Input, run recordRun, batch moldau.Offset, batchByt
 	in.runs = append(in.runs, run)
 	in.bytes += run.bytes
 	in.split.bytes += run.bytes
+}
+
+// blockerOf returns the passed batch for whose outcome a run of b must wait, or nil.
+func (in *Input) blockerOf(run recordRun, b queuedBatch) *passedBatch {
+	if b.isPassed {
+		return &passedBatch{producer: b.ProducerID(), offset: b.BaseOffset()}
+	}
+	if in.index > 0 {
+		return nil
+	}
+	// A record that names no writer may be from any, so it must not overtake a stopped lane.
+	for _, other := range in.writerLanes() {
+		if other.stoppedBy != nil && other.scanned < run.first {
+			return other.stoppedBy
+		}
+	}
+	return nil
+}
+
+// stopWriterLanes keeps the other lanes from overtaking a run of lane 0 that has to wait.
+func (in *Input) stopWriterLanes(run recordRun) {
+	for _, other := range in.writerLanes() {
+		if other.scanned >= in.split.offset && !other.skipping {
+			other.stoppedBy = in.stoppedBy
+			other.stopAt(run)
+		}
+	}
+}
+
+// stopAt makes the lane miss a run and all later ones, until they are fetched again.
+func (in *Input) stopAt(run recordRun) {
+	in.scanned = max(in.scanned, run.first)
+	in.skipping = true
 }
 
 // refresh moves a lane of a repartition partition on to the newest snapshot whose records it has all
@@ -333,6 +403,9 @@ func (in *Input) refresh(latest *progressSnapshot) {
 	processed := in.position
 	if in.split != nil {
 		processed = in.scanned
+	}
+	if in.split != nil && !in.source.Flow.Ordered { // the writer's records may also be in lane 0
+		processed = min(processed, in.lanes[0].resumeOffset())
 	}
 	// A lane that still holds records has not processed all that it has scanned.
 	for in.known != latest && (in.isEmpty() || in.split == nil) {

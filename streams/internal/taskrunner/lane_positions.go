@@ -156,7 +156,8 @@ func (i *Instance) fetchLanePositions(ctx context.Context, o committedOffset) ([
 	for at.Offset >= bounds[o.TopicPartition].LogStart && at.Offset < bounds[o.TopicPartition].HighWatermark {
 		var batches []record.Batch
 		err := i.retry(ctx, func() error {
-			fetched, err := i.cluster.Fetch(ctx, []cluster.Position{at}, fetchWait)
+			// The record may follow another instance's open transaction. The checksum vouches for it.
+			fetched, err := i.cluster.FetchUncommitted(ctx, []cluster.Position{at}, fetchWait)
 			if err != nil {
 				return err
 			}
@@ -166,7 +167,7 @@ func (i *Instance) fetchLanePositions(ctx context.Context, o committedOffset) ([
 			if err := cluster.ErrorFor(fetched[0].Code, "read %v", o.TopicPartition); err != nil {
 				return err
 			}
-			batches, at, err = fetched[0].CommittedBatches(at)
+			batches, at, err = fetched[0].AllBatches(at)
 			return err
 		})
 		if err != nil {

@@ -93,6 +93,10 @@ func (t *Task) nextInput() (*Input, error) {
 // searchNextInput refills the empty inputs until the oldest record is known to be the next one.
 func (t *Task) searchNextInput() (*Input, error) {
 	m := &t.merge
+	// Nothing waits for an unordered partition, and its lanes have only one batch.
+	if _, err := t.fillInputs(func(f *Flow) bool { return !f.Ordered }); err != nil {
+		return nil, err
+	}
 	for range maxFillSteps {
 		if err := t.loadEmptyInputs(); err != nil {
 			return nil, err

@@ -37,11 +37,10 @@ func (i *Instance) newMetadataBudget(n int) (*metadataBudget, error) {
 	sub := &i.plan.Subs[n]
 	reserved := 0
 	for _, source := range sub.Sources {
-		// If the order of a repartition topic matters, its reader merges the records of the
-		// upstream tasks by timestamp. It then commits one more read position (lane) for each of
-		// them.
+		// The reader of a repartition topic may commit one more read position (lane) for each
+		// upstream task.
 		lanes := 1
-		if source.Internal && source.Flow.Ordered {
+		if source.Internal && i.config.needsLanes(source.Flow) {
 			lanes += i.writerLanes(source)
 		}
 		reserved = max(reserved, maxPartitionBytes(source, lanes))

@@ -126,9 +126,9 @@ func (ft *Fetcher) collect(all *metrics) {
 	for _, q := range queues {
 		tasks[q.task] = true
 		q.mu.Lock()
-		lastStable := q.mu.end
+		end := max(q.mu.end, q.mu.next.Offset) // next is higher if an open transaction was passed
 		q.mu.Unlock()
-		lag := max(0, int64(lastStable)-q.committed.Load())
+		lag := max(0, int64(end)-q.committed.Load())
 		all.gauge("lag_records", "Input records not yet processed and committed.", float64(lag), q.labels()...)
 	}
 	for _, q := range queues {
@@ -146,6 +146,9 @@ func (ft *Fetcher) collect(all *metrics) {
 	for _, q := range queues {
 		q.mu.Lock()
 		queuedBytes := int64(q.mu.bytes)
+		if q.mu.lookAhead != nil {
+			queuedBytes += int64(q.mu.lookAhead.undecidedBytes())
+		}
 		q.mu.Unlock()
 		// A task takes records out of the queue early to sort them by the upstream task that wrote
 		// them.

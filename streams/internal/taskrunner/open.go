@@ -157,9 +157,9 @@ func (t *Task) seek(p *inputPartition, bounds cluster.Bounds) {
 }
 
 // openLanes creates the lanes of p at their committed positions. A lane is a sequence of records
-// with its own read position. A repartition partition whose order matters is split into one lane
-// per upstream task, after lane 0 for the records that name no writer. A partition that is no
-// longer ordered is still split if it was before, because its lanes may be at different offsets.
+// with its own read position. A repartition partition that needs lanes is split into one
+// per upstream task, after lane 0 for the records that name no writer. A partition that no
+// longer needs them is still split if its lanes are at different offsets.
 func (t *Task) openLanes(p *inputPartition) {
 	// distances says how far each lane is ahead of the committed offset. If there were too many for
 	// the offset metadata, the last commit has saved them in a record instead.
@@ -167,15 +167,22 @@ func (t *Task) openLanes(p *inputPartition) {
 	if saved, ok := t.savedLanes[p.queue.TopicPartition]; ok {
 		distances = saved
 	}
-	n := max(1, len(distances)) // lane 0 always exists
-	if p.source.Internal && p.source.Flow.Ordered {
-		n = max(n, 1+t.worker.instance.writerLanes(p.source))
+	i := t.worker.instance
+	n := 1 // lane 0 always exists
+	if p.source.Internal && i.config.needsLanes(p.source.Flow) {
+		n += i.writerLanes(p.source)
+	} else if !slices.ContainsFunc(distances, func(ahead moldau.Offset) bool { return ahead != 0 }) {
+		distances = nil
 	}
+	n = max(n, len(distances))
 	// offset and next say where reading and processing continue. scanned says up to where the
 	// records have been sorted into lanes. At the start, there is no difference.
 	if n > 1 {
 		p.split = &splitter{offset: p.position, scanned: p.position}
-		t.worker.instance.splitPartitions.Add(1)
+		i.splitPartitions.Add(1)
+	}
+	if p.split != nil && i.config.readsPastOpenTransactions() {
+		p.queue.mu.lookAhead = newLookAhead(i.config.overdueAfter(), i.perSplitPartition)
 	}
 	t.addLanes(p, n)
 	for lane, ahead := range distances {

@@ -41,6 +41,8 @@ type queue struct {
 		topic   ident.TopicID    // zero before the first response
 		retryAt time.Time        // no fetch before this time
 		end     moldau.Offset    // last stable offset; -1 before the first response
+		// lookAhead is nil unless the partition is read past open transactions.
+		lookAhead *lookAhead
 	}
 }
 
@@ -49,6 +51,14 @@ type queue struct {
 type queuedBatch struct {
 	record.Batch
 	from cluster.Position
+	// isPassed is set if its transaction is not known to have ended, so that it must not be processed.
+	isPassed bool
+}
+
+// passedBatch identifies a batch that was passed.
+type passedBatch struct {
+	producer ident.ProducerID
+	offset   moldau.Offset
 }
 
 func newQueue(p moldau.TopicPartition, task TaskID) *queue {
@@ -66,12 +76,39 @@ func (q *queue) wakeFetcherAtHalf() (queuedBytes int) {
 	return q.mu.bytes
 }
 
-// nextFetch returns the next fetch position and whether to fetch now. An empty queue is fetched
-// even if the read-ahead limit leaves no room.
-func (q *queue) nextFetch(hasRoom bool, now time.Time) (cluster.Position, bool) {
+// wantsFetch reports whether to fetch now. An empty queue is fetched even if the read-ahead limit
+// leaves no room.
+func (q *queue) wantsFetch(hasRoom bool, now time.Time) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.mu.next, (hasRoom || q.mu.bytes == 0) && !now.Before(q.mu.retryAt)
+	return (hasRoom || q.mu.bytes == 0) && !now.Before(q.mu.retryAt)
+}
+
+// nextFetch returns the next fetch position, and whether that fetch looks past open transactions.
+func (q *queue) nextFetch() (at cluster.Position, uncommitted bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	l := q.mu.lookAhead
+	if l != nil && l.isNeeded(q.mu.next.Offset, q.mu.end) {
+		return l.fetchPosition(q.mu.next), true
+	}
+	return q.mu.next, false
+}
+
+// stopLookingAhead makes the next fetch a read_committed one, at the end of the queued batches.
+func (q *queue) stopLookingAhead() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.mu.lookAhead != nil {
+		q.mu.lookAhead.reset()
+	}
+}
+
+// isDecided reports whether the transaction of a passed batch is known to have ended.
+func (q *queue) isDecided(b passedBatch) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return b.offset < q.mu.end || q.mu.lookAhead.markers.hasEnded(b.producer, b.offset)
 }
 
 // delayFetch excludes the partition from fetches for retryDelay, so that its errors do not slow the
@@ -114,6 +151,9 @@ func (q *queue) rewind(to cluster.Position) {
 	q.mu.next = to
 	q.mu.batches = nil
 	q.mu.bytes = 0
+	if q.mu.lookAhead != nil {
+		q.mu.lookAhead.undecided = nil
+	}
 	q.drained.Notify()
 }
 
@@ -125,13 +165,13 @@ func (q *queue) hasFetched(offset moldau.Offset) bool {
 }
 
 // pop removes the next batch and returns it with the position at which processing starts. If the
-// queue is empty, it returns nil and the next fetch position, which is past any trailing
+// queue is empty, it returns no batch and the next fetch position, which is past any trailing
 // transaction markers.
-func (q *queue) pop() (record.Batch, cluster.Position) {
+func (q *queue) pop() queuedBatch {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if len(q.mu.batches) == 0 {
-		return nil, q.mu.next
+		return queuedBatch{from: q.mu.next}
 	}
 	b := q.mu.batches[0]
 	q.mu.batches[0] = queuedBatch{} // release the batch's memory
@@ -144,11 +184,14 @@ func (q *queue) pop() (record.Batch, cluster.Position) {
 	// The task commits the epoch of the last record that it has processed. That is this batch's
 	// epoch, whereas from has the one before the whole fetch response.
 	b.from.Epoch = b.LeaderEpoch()
-	return b.Batch, b.from
+	return b
 }
 
-// push queues the batches that were fetched from a position and reports whether there were any.
-func (q *queue) push(from cluster.Position, f *cluster.Fetched) (bool, error) {
+// push queues the batches that were fetched from a position, and reports whether there is news for the task.
+func (q *queue) push(from cluster.Position, f *cluster.Fetched, now time.Time) (bool, error) {
+	if f.Uncommitted {
+		return q.pushUncommitted(from, f, now)
+	}
 	batches, next, err := f.CommittedBatches(from)
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -159,12 +202,36 @@ func (q *queue) push(from cluster.Position, f *cluster.Fetched) (bool, error) {
 	if f.ID != (ident.TopicID{}) { // old brokers send no topic IDs
 		q.mu.topic = f.ID
 	}
+	hasNews := len(f.Records) > 0 || f.LastStable != q.mu.end // transaction markers advance the position too
 	q.mu.end = f.LastStable
 	for _, b := range batches { // copy, so that one batch does not pin the whole response
-		q.mu.batches = append(q.mu.batches, queuedBatch{slices.Clone(b), from})
+		q.mu.batches = append(q.mu.batches, queuedBatch{Batch: slices.Clone(b), from: from})
 		q.mu.bytes += len(b)
 	}
-	return len(batches) > 0, err
+	if l := q.mu.lookAhead; l != nil {
+		l.undecided = nil
+		l.observe(f, now)
+	}
+	return hasNews, err
+}
+
+func (q *queue) pushUncommitted(from cluster.Position, f *cluster.Fetched, now time.Time) (bool, error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	l := q.mu.lookAhead
+	if l.fetchPosition(q.mu.next) != from {
+		return false, nil // stale response: the position has changed
+	}
+	batches, next, err := l.add(q.mu.next, f)
+	l.observe(f, now)
+	hasNews := len(f.Records) > 0 || f.LastStable != q.mu.end || next != q.mu.next
+	q.mu.next = next
+	q.mu.end = f.LastStable
+	for _, b := range batches {
+		q.mu.batches = append(q.mu.batches, b)
+		q.mu.bytes += len(b.Batch)
+	}
+	return hasNews, err
 }
 
 // batchCount returns the number of queued batches.

@@ -166,7 +166,8 @@ func (t *Task) mayHaveSuspendedRecords() bool { return len(t.drainers) > 0 }
 
 // currentWatermark returns the lowest timestamp that is still expected from the partition.
 func (p *inputPartition) currentWatermark() moldau.Timestamp {
-	if p.split != nil && !p.lanes[0].isEmpty() { // records that name no writer have no watermark
+	// Records that name no writer have no watermark, and a merge by timestamp lets others overtake them.
+	if p.split != nil && p.source.Flow.Ordered && p.hasUnnamedRecords() {
 		return moldau.NoTimestamp
 	}
 	if p.lanesChanged {
@@ -177,6 +178,11 @@ func (p *inputPartition) currentWatermark() moldau.Timestamp {
 		}
 	}
 	return p.watermark
+}
+
+// hasUnnamedRecords reports whether lane 0 of a split partition has records, or may have missed some.
+func (p *inputPartition) hasUnnamedRecords() bool {
+	return !p.lanes[0].isEmpty() || p.lanes[0].isBehind()
 }
 
 // writerLanes returns the lanes that have the watermarks of a repartition partition's writers. A

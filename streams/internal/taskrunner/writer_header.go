@@ -33,24 +33,26 @@ type runWriter interface {
 // repartitionWriter is a task's output to a repartition topic whose records need writer headers.
 type repartitionWriter struct {
 	partition int32
+	isOrdered bool // Flow.Ordered of the reader
 	watermark *moldau.Timestamp
 	input     *inputPosition // nil if the headers omit it
 	headers   headerBuffer
 }
 
 // newRepartitionWriter returns the writer for the topic that reader describes, or nil if it needs none.
-// A reader that merges by timestamp must know which task wrote each record, and its watermark. If the
+// A reader with lanes must know which task wrote each record, and its watermark. If the
 // records reach state, checkRepartitionTails must know how far that task had read.
 func (t *Task) newRepartitionWriter(reader *Flow) *repartitionWriter {
 	i := t.worker.instance
 	isReader := func(s Source) bool { return s.Flow == reader }
 	namesInput := i.config.ExactlyOnce && slices.ContainsFunc(i.plan.sourcesFeedingState(), isReader)
-	if !reader.Ordered && !namesInput {
+	if !i.config.needsLanes(reader) && !namesInput {
 		return nil
 	}
-	w := &repartitionWriter{partition: t.ID.Partition, watermark: new(moldau.NoTimestamp)}
-	if reader.Ordered {
-		w.watermark = t.sinkWatermark(reader.Sink).entry // points to the value that the task commits
+	w := &repartitionWriter{
+		partition: t.ID.Partition,
+		isOrdered: reader.Ordered,
+		watermark: t.sinkWatermark(reader.Sink).entry, // points to the value that the task commits
 	}
 	if namesInput {
 		w.input = &t.lastPosition
@@ -58,11 +60,12 @@ func (t *Task) newRepartitionWriter(reader *Flow) *repartitionWriter {
 	return w
 }
 
-// addTo copies r to a buffer. A record that is behind the watermark always gets a header. Otherwise
-// the reader might have an older watermark, and batch boundaries would decide whether the record is
-// late.
+// addTo copies r to a buffer. In an ordered topic, a record that is behind the watermark always gets a
+// header. Otherwise the reader might have an older watermark, and batch boundaries would decide whether
+// the record is late.
 func (w *repartitionWriter) addTo(buffer *producer.Buffer, r *record.Record) {
-	if r.Timestamp >= *w.watermark && buffer.ExtendRun(w, r) {
+	mayBeLate := w.isOrdered && r.Timestamp < *w.watermark
+	if !mayBeLate && buffer.ExtendRun(w, r) {
 		return
 	}
 	w.headers.value = binary.AppendUvarint(w.headers.value[:0], uint64(w.partition))

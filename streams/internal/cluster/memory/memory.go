@@ -222,12 +222,27 @@ func (c *Cluster) DeleteRecords(ctx context.Context, before []cluster.Position) 
 }
 
 // Fetch never waits.
-func (c *Cluster) Fetch(
+func (c *Cluster) Fetch(ctx context.Context, from []cluster.Position, _ time.Duration) ([]cluster.Fetched, error) {
+	return c.fetch(ctx, from, false /* uncommitted */)
+}
+
+// FetchUncommitted never waits.
+func (c *Cluster) FetchUncommitted(
 	ctx context.Context, from []cluster.Position, _ time.Duration,
+) ([]cluster.Fetched, error) {
+	return c.fetch(ctx, from, true /* uncommitted */)
+}
+
+func (c *Cluster) fetch(
+	ctx context.Context, from []cluster.Position, uncommitted bool,
 ) (all []cluster.Fetched, err error) {
 	err = c.serve(ctx, "Fetch", func() error {
 		for _, at := range from {
-			f := cluster.Fetched{TopicPartition: at.TopicPartition, ID: c.mu.described[at.Topic].ID}
+			f := cluster.Fetched{
+				TopicPartition: at.TopicPartition,
+				ID:             c.mu.described[at.Topic].ID,
+				Uncommitted:    uncommitted,
+			}
 			if p, err := c.partition(at.TopicPartition); err != nil {
 				f.Code = cluster.CodeOf(err)
 			} else {

@@ -116,6 +116,7 @@ func (p *partition) truncate(at moldau.Offset) {
 func (p *partition) read(at cluster.Position, f *cluster.Fetched) {
 	from := at.Offset
 	f.LastStable = p.lastStableOffset()
+	f.HighWatermark = p.end
 	if at.Epoch > p.epoch() || from < p.start {
 		f.Code = errcode.OffsetOutOfRange
 		return
@@ -130,12 +131,12 @@ func (p *partition) read(at cluster.Position, f *cluster.Fetched) {
 		return
 	}
 	for _, b := range p.batchesFrom(from) {
-		if b.LastOffset() < f.LastStable {
+		if f.Uncommitted || b.LastOffset() < f.LastStable {
 			f.Records = append(f.Records, b...)
 		}
 	}
 	for _, a := range p.aborted {
-		if a.marker >= from {
+		if !f.Uncommitted && a.marker >= from {
 			f.Aborted = append(f.Aborted, a.Aborted)
 		}
 	}
