@@ -2,6 +2,7 @@ package batchtest
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"slices"
 	"strings"
@@ -41,6 +42,7 @@ type instance struct {
 
 	cutOff       atomic.Bool  // requests for the offsets fail
 	slowDetour   atomic.Bool  // fetches return nothing for detours
+	shortDetour  atomic.Bool  // fetches return only the first batch of a detour
 	losesCommits atomic.Bool  // offset commits have no effect, as if the instance crashed before each
 	topicLists   atomic.Int32 // requests for all topics
 	// listDuration is how long a list of all topics would take. A request with less time fails at once.
@@ -116,10 +118,25 @@ func (i *instance) Partitions(ctx context.Context, topics []string) (map[string]
 
 func (i *instance) Fetch(ctx context.Context, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
 	fetched, err := i.Cluster.Fetch(ctx, from, wait)
+	for n, f := range fetched {
+		if i.shortDetour.Load() && strings.HasSuffix(f.Topic, taskrunner.DetourTopicSuffix) {
+			fetched[n].Records = batchAtOffsetZero(f.Records)
+		}
+	}
 	return slices.DeleteFunc(fetched, func(f cluster.Fetched) bool {
 		isSlowDetour := i.slowDetour.Load() && strings.HasSuffix(f.Topic, taskrunner.DetourTopicSuffix)
-		return isSlowDetour || f.Topic == i.stalledTopic
+		isHeldBack := i.shortDetour.Load() && len(f.Records) == 0
+		return isSlowDetour || isHeldBack || f.Topic == i.stalledTopic
 	}), err
+}
+
+// batchAtOffsetZero returns the first of the batches if it starts its partition.
+func batchAtOffsetZero(batches []byte) []byte {
+	const offsetBytes, lengthBytes = 8, 4
+	if len(batches) == 0 || binary.BigEndian.Uint64(batches) != 0 {
+		return nil
+	}
+	return batches[:offsetBytes+lengthBytes+binary.BigEndian.Uint32(batches[offsetBytes:])]
 }
 
 // fixedTime is the time on all clocks unless a test advances them, so that no result depends on a

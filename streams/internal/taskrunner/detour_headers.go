@@ -24,8 +24,8 @@ const (
 	// of a timer or a commit.
 	originHeaderKey = "moldau.origin"
 	// stepHeaderKey tells when a record was written to a detour. The value has signed varints: the
-	// number of the step, and the fields timeShift, loweredBy and mergeDelay of detourHeaders. Earlier
-	// versions know only the first two.
+	// number of the step, and the fields timeShift, loweredBy and mergeDelay of detourHeaders. A 1
+	// follows for continuesInput. Earlier versions ignore all but the first two or four.
 	stepHeaderKey = "moldau.step"
 	// causesHeaderKey tells from which steps a copy results. The value has causeBytes for each: the ID
 	// of a detour, the partition number of the task, and the number of the step. An element with the
@@ -79,6 +79,11 @@ func (w *DetourWriter) Send(to *Topic, r *record.Record) error {
 	w.step.value = binary.AppendVarint(w.step.value, int64(t.inputTime(w.detour, r)-r.Timestamp))
 	w.step.value = binary.AppendVarint(w.step.value, int64(r.Timestamp-written))
 	w.step.value = binary.AppendVarint(w.step.value, int64(t.mergeDelay(w.detour)))
+	// The step of an asynchronous result may precede feederStep.
+	if d := w.detour; d.lastWriteStep >= d.feederStep || d.lastWriteStep == t.step {
+		w.step.value = binary.AppendVarint(w.step.value, 1)
+		d.lastContinuingStep = max(d.lastContinuingStep, t.step)
+	}
 	w.detour.lastWriteStep = t.step
 	tagged := w.step.tag(w.origin.tag(r, originHeaderKey), stepHeaderKey)
 	tagged.Timestamp = written
@@ -205,6 +210,8 @@ type detourHeaders struct {
 	loweredBy  moldau.Timestamp // from the timestamp in the topic of a detour to that of the record
 	mergeDelay moldau.Timestamp // from the timestamp of that input record to its mergeTime
 	causes     []byte
+	// continuesInput is set if the previous record in a detour results from the same input record.
+	continuesInput bool
 }
 
 // mergeTime returns the time by which the current record is merged with other inputs. For a copy whose
@@ -230,7 +237,9 @@ func cutOrderingHeaders(headers []moldau.Header, f *Flow) (rest []moldau.Header,
 	found.detourStep, value = cutVarint(value)
 	found.timeShift, value = cutVarint(value)
 	found.loweredBy, value = cutVarint(value)
-	found.mergeDelay, _ = cutVarint(value)
+	found.mergeDelay, value = cutVarint(value)
+	continues, _ := cutVarint(value)
+	found.continuesInput = continues == 1
 	rest, found.origin = cutLastHeader(rest, originHeaderKey)
 	return rest, found
 }

@@ -48,6 +48,13 @@ type detour struct {
 	feederMergeDelay moldau.Timestamp // from feederTime to the time at which that record was merged
 	lastWriteStep    step             // no later step has written to the detour
 	isBypassed       bool
+
+	// One input record may result in several records in the detour; see detour_timers.go.
+	postponesTimers    bool // it leads to a processor
+	feederStep         step // in which the feeders have begun to process their last input record
+	lastContinuingStep step // no later step has written a record with continuesInput
+	lastReadStep       step // has written the last record that the task has processed
+	mayContinue        bool // the next record may result from the same input record as that one
 }
 
 // openDetours must run before the operators are built.
@@ -83,6 +90,7 @@ func (t *Task) connectDetours() {
 		ownLane := 1 + int(t.ID.Partition) // lane 0 has the records that name no writing task
 		t.addLanes(t.inputs[at], ownLane+1)
 		d.lane = t.inputs[at].lanes[ownLane]
+		t.openDetourTimers(d)
 		for _, p := range t.inputs {
 			if slices.Contains(d.flow.Feeders, p.source.Flow) {
 				p.fedDetours = append(p.fedDetours, d)

@@ -95,6 +95,10 @@ func (t *Task) lowestProcessorTime() moldau.Timestamp {
 
 // fireStreamTime fires the alarms and timers that c has reached.
 func (t *Task) fireStreamTime(c *ProcessorClock) error {
+	if t.isBetweenResults() {
+		t.postponed.streamTime = true
+		return nil
+	}
 	if err := t.fireAlarms(c, c.Now()); err != nil {
 		return err
 	}
@@ -104,12 +108,17 @@ func (t *Task) fireStreamTime(c *ProcessorClock) error {
 // fireAfterRecord fires the alarms and timers that are due on any ProcessorClock.
 func (t *Task) fireAfterRecord() error {
 	for _, c := range t.processorClocks {
-		if c.Now() < min(c.nextAlarm, c.nextTimer) {
-			continue
-		}
-		if err := t.fireStreamTime(c); err != nil {
+		if err := t.fireDueStreamTime(c); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// fireDueStreamTime is like fireStreamTime, but does not complete suspended records if nothing is due.
+func (t *Task) fireDueStreamTime(c *ProcessorClock) error {
+	if c.Now() < min(c.nextAlarm, c.nextTimer) {
+		return nil
+	}
+	return t.fireStreamTime(c)
 }

@@ -67,8 +67,9 @@ type Task struct {
 	clocks          []*Clock          // the event times of the operators, in topological order
 	processorClocks []*ProcessorClock // those of the clocks that drive the user's processors
 
-	timers []*Timer // periodic
-	alarms []*Alarm // one-shot
+	timers    []*Timer        // periodic
+	alarms    []*Alarm        // one-shot
+	postponed postponedTimers // until a detour has delivered all results of an input record
 
 	recordWaiters []recordWaiter // usually none
 
@@ -254,6 +255,9 @@ func (t *Task) process(limit int, startsRound bool) (failed *Input, n int, err e
 		if err != nil {
 			return nil, n, err
 		}
+		if err := t.firePostponedTimers(in); err != nil {
+			return nil, n, err
+		}
 		if in == nil {
 			return nil, n, nil
 		}
@@ -287,9 +291,14 @@ func (t *Task) advanceToRecord(in *Input) error {
 	t.StreamTime = max(t.StreamTime, in.Time)
 	in.observe()
 	t.startStep()
+	isBetweenResults := t.isBetweenResults()
+	t.noteDetourRecord(in)
 	for _, d := range in.fedDetours {
 		d.feederTime = in.Time // the time for what caches later send through this detour
 		d.feederMergeDelay = in.mergeTime() - in.Time
+		if !in.continuesInput { // the feeder may be a detour itself
+			d.feederStep = t.step
+		}
 	}
 	if len(t.recordWaiters) > 0 {
 		if err := t.notifyRecordWaiters(in); err != nil {
@@ -304,7 +313,8 @@ func (t *Task) advanceToRecord(in *Input) error {
 		t.updateWatermarks()
 	}
 	for _, c := range t.processorClocks {
-		if c.Observe(in.Time) < c.nextAlarm {
+		isAlarmDue := c.Observe(in.Time) >= c.nextAlarm
+		if !isAlarmDue || isBetweenResults {
 			continue
 		}
 		if err := t.fireAlarms(c, c.Now()); err != nil {

@@ -109,6 +109,10 @@ func (t *Task) fireWallClock() error {
 	if t.isTimeSuspended() {
 		return nil
 	}
+	if t.isBetweenResults() {
+		t.postponed.wallClock = true
+		return nil
+	}
 	t.inWallClockTimer = true
 	defer func() { t.inWallClockTimer = false }()
 	if err := t.fireTimers(nil /* clock */, t.worker.now); err != nil {
