@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldau/moldau/moldautest"
 	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
 
@@ -56,5 +57,59 @@ func TestDeadLetterWithRejectedTimestamp(t *testing.T) {
 				t.Errorf("the dead letter has the value %q and the headers %s", letter.Value, letter.Headers)
 			}
 		})
+	}
+}
+
+// The direct branch has no topic in the user's topology, so nothing may reject its timestamps.
+func TestDetourPassesExtractedFutureTimestamp(t *testing.T) {
+	t.Parallel()
+	due := time.Now().Add(24 * time.Hour).Truncate(time.Millisecond)
+	b := streams.NewBuilder()
+	in := textSource(b, "in").WithTimestampExtractor(func(_, _ string) time.Time { return due })
+	var got []time.Time
+	textProcessor{process: func(_ *textContext, r textRecord) error {
+		got = append(got, r.Time())
+		return nil
+	}}.addTo(withEmptyCopies(in, in))
+	topology := build(t, b)
+	if detours := countDetours(topology.Plan()); detours != 1 {
+		t.Fatalf("the plan has %d detours, want 1", detours)
+	}
+	c := moldautest.Start(t, moldautest.Topics(1, "in"))
+	c.Produce(t, &kgo.Record{Topic: "in", Key: []byte("a"), Value: []byte("a")})
+	app, err := streams.New(topology, streams.Config{
+		ApplicationID: application,
+		Brokers:       c.Addrs(),
+		Logger:        slog.New(slog.DiscardHandler),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := app.CatchUp(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if len(got) == 0 || !got[0].Equal(due) {
+		t.Errorf("the processor gets the timestamps %v, want %v", got, due)
+	}
+}
+
+// Earlier versions read a basic detour too, and would not restore a lowered timestamp.
+func TestBasicDetourKeepsAcceptedTimestamp(t *testing.T) {
+	t.Parallel()
+	b := streams.NewBuilder()
+	in := textSource(b, "in")
+	new(countingProcessor).addTo(withEmptyCopies(in, in), streams.NewTimers("due", serde.String))
+	plan := build(t, b).Plan()
+	r := newTextRun(t, generatedPartitions)
+	r.start(1, plan, textConfig())
+	r.instances[0].slowDetour.Store(true) // the record stays in the topic
+	ahead := fixedTime().Add(30 * time.Minute)
+	r.put("in", 0, ahead, "a")
+	r.settle()
+	sources := plan.Subs[0].Sources
+	at := slices.IndexFunc(sources, func(s taskrunner.Source) bool { return s.Flow.IsBasicDetour })
+	written := r.read(application + "-" + sources[at].Topic)
+	if len(written) != 1 || int64(written[0].Timestamp) != ahead.UnixMilli() {
+		t.Errorf("the detour has %v, want one record at %d", written, ahead.UnixMilli())
 	}
 }

@@ -3,6 +3,7 @@ package taskrunner
 import (
 	"encoding/binary"
 	"slices"
+	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/record"
@@ -69,12 +70,7 @@ func (w *DetourWriter) Send(to *Topic, r *record.Record) error {
 		w.origin.value = binary.AppendUvarint(w.origin.value, uint64(offset))
 		w.origin.value = append(w.origin.value, topic...)
 	}
-	// A broker rejects a timestamp that is far ahead of its clock, such as a due date that a processor
-	// has set. Only the header can keep that.
-	written := r.Timestamp
-	if !w.detour.flow.IsBasicDetour {
-		written = min(written, t.worker.now)
-	}
+	written := w.timestampInTopic(r)
 	w.step.value = binary.AppendVarint(w.step.value[:0], int64(t.step))
 	w.step.value = binary.AppendVarint(w.step.value, int64(t.inputTime(w.detour, r)-r.Timestamp))
 	w.step.value = binary.AppendVarint(w.step.value, int64(r.Timestamp-written))
@@ -91,6 +87,21 @@ func (w *DetourWriter) Send(to *Topic, r *record.Record) error {
 	// partitions. The new tasks then write to the partitions of others, which is harmless without
 	// state. checkDetourPartitions rules that out for a sub-topology with stores.
 	return to.SendTo(int(t.ID.Partition)%to.Partitions(), tagged)
+}
+
+// maxBasicDetourLead is the default of message.timestamp.after.max.ms, less a margin for the skew
+// between the clocks of an instance and a broker.
+const maxBasicDetourLead = moldau.Timestamp(55 * time.Minute / time.Millisecond)
+
+// timestampInTopic returns the timestamp with which r is written. A broker rejects one that is far ahead
+// of its clock, such as a due date from a processor or a timestamp extractor. Only the header can keep that.
+func (w *DetourWriter) timestampInTopic(r *record.Record) moldau.Timestamp {
+	now := w.task.worker.now
+	// Earlier versions may read a basic detour, and would not restore the timestamp.
+	if w.detour.flow.IsBasicDetour && r.Timestamp <= now+maxBasicDetourLead {
+		return r.Timestamp
+	}
+	return min(r.Timestamp, now)
 }
 
 // inputTime returns the time that the feeders of d have reached as they produce r. It can differ from
