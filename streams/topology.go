@@ -84,6 +84,7 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 		return adaptFailureHandler(f.(func(Failure) FailureAction))
 	}}
 	plan.Outputs = graph.outputs
+	plan.OperatorStores = t.operatorStores()
 	for _, nodes := range t.subs {
 		// The sub-topology of a global table gets no sources, and so no tasks.
 		sub := taskrunner.Subtopology{RepartitionSinks: make(map[string]*taskrunner.Flow)}
@@ -155,6 +156,18 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 		plan.Subs = append(plan.Subs, sub)
 	}
 	return plan
+}
+
+// operatorStores returns the first store that the user has named, for each operator with a generated name.
+func (t *Topology) operatorStores() map[string]string {
+	byOperator := make(map[string]string)
+	isNamedByUser := func(s *storeSpec) bool { return !t.generated[taskrunner.GeneratedPrefix(s.name)] }
+	for _, n := range t.nodes {
+		if at := slices.IndexFunc(n.stores, isNamedByUser); at >= 0 && t.generated[n.name] {
+			byOperator[n.name] = n.stores[at].name
+		}
+	}
+	return byOperator
 }
 
 // storeInputs returns, for each store of the nodes, the sources whose records reach an operator that

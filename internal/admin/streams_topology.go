@@ -25,6 +25,19 @@ type Subtopology struct {
 	Stores      []StoreInfo `json:"stores,omitempty"`
 	Writes      []string    `json:"writes,omitempty"`
 	DynamicSink bool        `json:"chooses,omitempty"` // also writes to topics chosen per record
+	// OperatorStores has the store that the user has named, for the operators that have a generated
+	// name and report a watermark.
+	OperatorStores map[string]string `json:"operatorStores,omitempty"`
+}
+
+// storeOf returns the store by which the user knows an operator with a generated name, or "".
+func (t *Topology) storeOf(operator string) string {
+	for _, sub := range t.Subtopologies {
+		if store, ok := sub.OperatorStores[operator]; ok {
+			return store
+		}
+	}
+	return ""
 }
 
 // StoreInfo is a state store and its changelog, or a global table and its source topic.

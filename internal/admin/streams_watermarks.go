@@ -25,6 +25,9 @@ type OperatorWatermark struct {
 	// HeldBy is the partition that the watermark waits for, such as "orders-3". It is empty if all
 	// partitions are idle.
 	HeldBy string `json:"heldBy,omitempty"`
+	// Store is set if the operator has a generated name, and a store that the user has named. It is
+	// known only while the application runs.
+	Store string `json:"store,omitempty"`
 }
 
 // A task commits two entries for an operator in its offset metadata: the watermark under the operator's
@@ -48,6 +51,9 @@ func (cl *Client) describeWatermarks(ctx context.Context, a *Application) []Oper
 	offsets.Each(func(o kadm.OffsetResponse) {
 		all = append(all, watermarksIn(parseOffsetEntries(o.Metadata), o.Partition, topics)...)
 	})
+	for n, w := range all {
+		all[n].Store = a.Topology.storeOf(w.Operator)
+	}
 	compare := func(a, b OperatorWatermark) int {
 		return cmp.Or(cmp.Compare(a.Operator, b.Operator), cmp.Compare(a.Partition, b.Partition))
 	}

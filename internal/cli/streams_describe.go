@@ -117,7 +117,11 @@ func writeWatermarks(w io.Writer, watermarks []admin.OperatorWatermark) {
 			at = mark.Time.Format(time.RFC3339)
 		}
 		heldBy := cmp.Or(mark.HeldBy, "all input is idle")
-		rows = append(rows, []string{mark.Operator, strconv.Itoa(int(mark.Partition)), orDash(at), heldBy})
+		operator := mark.Operator
+		if mark.Store != "" {
+			operator += " (" + mark.Store + ")"
+		}
+		rows = append(rows, []string{operator, strconv.Itoa(int(mark.Partition)), orDash(at), heldBy})
 	}
 	writeTable(w, []string{"OPERATOR", "PARTITION", "WATERMARK", "HELD BY"}, rows)
 }

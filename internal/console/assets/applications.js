@@ -62,7 +62,7 @@ export function applicationPage(page) {
   const watermarks = table({
     none: ['No watermarks', 'They appear when an operator of Moldau streams depends on event time.'],
     columns: [
-      { name: 'Operator', value: (w) => w.operator },
+      { name: 'Operator', value: (w) => (w.store ? `${w.operator} (${w.store})` : w.operator) },
       numeric('Partition', (w) => w.partition),
       { name: 'Watermark', value: (w) => w.time ?? '', cell: (w) => (w.time ? time(w.time) : '–') },
       { name: 'Held back by', value: (w) => w.heldBy ?? '–' },

@@ -52,7 +52,7 @@ func marshalUserData(v any) []byte {
 }
 
 // Summary is the description of the topology that a member publishes in its subscription
-// for `moldau streams`. It omits the operators, because the coordinator stores all subscriptions of
+// for `moldau streams`. It omits most operators, because the coordinator stores all subscriptions of
 // a group in one record.
 type Summary struct {
 	Subtopologies []SubtopologySummary `json:"subtopologies"`
@@ -66,6 +66,9 @@ type SubtopologySummary struct {
 	Stores  []StoreSummary `json:"stores,omitempty"`
 	Writes  []string       `json:"writes,omitempty"`
 	Chooses bool           `json:"chooses,omitempty"` // also writes to topics that are chosen per record
+	// OperatorStores has the store that the user has named, for the operators that have a generated
+	// name and report a watermark.
+	OperatorStores map[string]string `json:"operatorStores,omitempty"`
 }
 
 // StoreSummary names a store and the topic that it is restored from, if any.

@@ -85,13 +85,17 @@ func (i *Instance) countGlobalNullKey(table string, at cluster.Position) {
 // countSkipped counts a record that is skipped after f. It logs the record unless its serde has chosen
 // to skip it.
 func (i *Instance) countSkipped(f Failure, now moldau.Timestamp) {
-	failed := &i.dropCounters(f.Node).failed
+	operator := f.Node
+	if operator == sourceOperator && f.In != nil {
+		operator += " of " + f.In.Topic
+	}
+	failed := &i.dropCounters(operator).failed
 	if isSkippedBySerde(f) {
 		failed.count.Add(1)
 		return
 	}
 	if failed.add(now) {
-		i.logDrop(f.Node, "failed", f.Err, inputAttrs(f.In))
+		i.logDrop(operator, "failed", f.Err, inputAttrs(f.In))
 	}
 }
 

@@ -131,6 +131,9 @@ func (t *Task) loadNext(in *Input) error {
 	return nil
 }
 
+// sourceOperator is the operator in the Failure of a record that cannot be decoded.
+const sourceOperator = "the source"
+
 // decodeOrFail decodes in.raw and reports whether the record may be processed. Otherwise it has
 // called Fail.
 func (t *Task) decodeOrFail(in *Input) bool {
@@ -139,7 +142,7 @@ func (t *Task) decodeOrFail(in *Input) bool {
 		err = t.checkTimestamp(in)
 	}
 	if err != nil {
-		t.Fail("the source", err)
+		t.Fail(sourceOperator, err)
 		return false
 	}
 	isPoison := t.markPoisonRecord(in) // fails a record that is known to break the commit
@@ -163,7 +166,7 @@ func (t *Task) decode(in *Input) error {
 		call = func() error { return decodeLossless(decode) }
 	}
 	if err := call(); err != nil {
-		return t.Retrier("the source", 0 /* retriesBeforeHandler */).Retry(err, call)
+		return t.Retrier(sourceOperator, 0 /* retriesBeforeHandler */).Retry(err, call)
 	}
 	return nil
 }

@@ -40,6 +40,17 @@ func (m *metrics) gauge(name, help string, value float64, labels ...string) {
 	m.add(name, help, false /* counter */, value, labels...)
 }
 
+// addStoreLabels adds the label store to the samples of the operators in storeOf.
+func (m *metrics) addStoreLabels(storeOf map[string]string) {
+	for n, sample := range *m {
+		for _, label := range sample.Labels {
+			if name, ok := storeOf[label[1]]; ok && label[0] == "operator" {
+				(*m)[n].Labels = append(sample.Labels, [2]string{"store", name})
+			}
+		}
+	}
+}
+
 // Metrics returns the current value of every metric.
 func (i *Instance) Metrics() []Metric {
 	var all metrics
@@ -48,6 +59,7 @@ func (i *Instance) Metrics() []Metric {
 	collectStores(&all, i.stores)
 	i.fetcher.collect(&all)
 	i.collectWatermarks(&all)
+	all.addStoreLabels(i.plan.OperatorStores)
 	lags := i.standbyLags()
 	all.gauge("standby_tasks",
 		"Number of standby tasks on this instance, including those that are warming up.", float64(len(lags)))

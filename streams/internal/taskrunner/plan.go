@@ -35,6 +35,9 @@ type Plan struct {
 	// Outputs has the Sink of each output topic, which says what the topic's watermark depends on.
 	// The key "" stands for topics that are chosen per record.
 	Outputs map[string]*Sink
+	// OperatorStores has the store that the user has named, for each operator whose own name is
+	// generated. It makes the operator recognizable in the metrics and in `moldau streams`.
+	OperatorStores map[string]string
 	// AdaptFailureHandler converts a function with the type of streams.Config.OnFailure to the type
 	// that the runtime calls. Package streamtest uses it.
 	AdaptFailureHandler func(any) func(Failure) FailureAction
