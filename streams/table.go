@@ -5,6 +5,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/streamstopic"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
@@ -225,6 +226,9 @@ func (b *Builder) addStore(n *node, s *storeSpec) {
 	}
 	if err := ident.CheckTopicName(s.name + "-changelog"); err != nil && s.changelog {
 		b.addError("invalid name of state store %q, which is part of the name of its changelog: %v", s.name, err)
+	}
+	if s.name == streamstopic.OffsetCopiesStore {
+		b.addError("state store name %s is reserved for an internal topic", s.name)
 	}
 	if s.declErr != "" {
 		b.addError("%s", s.declErr)

@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/moldau/moldau/internal/proto/streamstopic"
 )
 
 // StreamsLag holds the lag of an application's tasks and the sizes of its changelogs.
@@ -61,7 +63,7 @@ func (cl *Client) StreamsLag(ctx context.Context, a *Application) (StreamsLag, e
 	slices.SortStableFunc(lag.Partitions, func(x, y SourcePartition) int { return cmp.Compare(x.Kind, y.Kind) })
 	partitions := make(map[string][]int32)
 	for topic, d := range a.topics { // the internal topics
-		if topicKind(a.Group.Name, topic) == "changelog" {
+		if topicKind(a.Group.Name, topic) == "changelog" && !streamstopic.HasOffsetCopies(a.Group.Name, topic) {
 			partitions[topic] = d.Partitions.Numbers()
 		}
 	}

@@ -29,12 +29,21 @@ func IsInternal(application, topic string) bool {
 // application ID. Such a name is assumed to follow the whole ID, and to be no part of any ID.
 var generatedName = regexp.MustCompile(`^-(KSTREAM|KTABLE|COGROUPKSTREAM)-[A-Z-]+-\d{10}-`)
 
+// OffsetCopiesStore takes the place of a store's name in that of the changelog in which an application
+// keeps copies of its offsets (ADR 0086). Like a generated name, it is assumed to follow the whole ID.
+const OffsetCopiesStore = "moldau.offsets"
+
+// HasOffsetCopies reports whether topic is that changelog of application.
+func HasOffsetCopies(application, topic string) bool {
+	return topic == application+"-"+OffsetCopiesStore+"-changelog"
+}
+
 // FitsOnly reports whether topic is named like an internal topic of application, and of no other.
 func FitsOnly(application, topic string) bool {
 	if !IsInternal(application, topic) {
 		return false
 	}
-	if generatedName.MatchString(topic[len(application):]) {
+	if generatedName.MatchString(topic[len(application):]) || HasOffsetCopies(application, topic) {
 		return true
 	}
 	for end := 1; end < len(topic); end++ {

@@ -293,6 +293,7 @@ func TestDetourAfterUncommittedSteps(t *testing.T) {
 		r.elapsed += time.Second
 		r.owner.slowDetour.Store(false)
 		r.owner.losesCommits.Store(true)
+		r.owner.rejects = func(topic string) bool { return topic == offsetCopiesTopic } // they follow the commit
 		r.restartWithArrivalOrder(false)
 		r.settle()
 		r.sendNext(10)
@@ -301,6 +302,7 @@ func TestDetourAfterUncommittedSteps(t *testing.T) {
 		r.elapsed += clockChange
 		r.owner.slowDetour.Store(true)
 		r.owner.losesCommits.Store(false)
+		r.owner.rejects = nil
 		r.restartWithArrivalOrder(false)
 		r.sendNext(30)
 		r.settle()

@@ -49,6 +49,7 @@ type instance struct {
 	listDuration time.Duration
 	appendTime   time.Time // if set, the timestamp of all records that it writes, as with LogAppendTime
 	hiddenTopic  string    // its partition count cannot be fetched
+	deniedTopic  string    // the instance is not authorized to describe it
 	stalledTopic string    // fetches return nothing for it
 	longerTopic  string    // its end offsets appear to be 1,000 higher
 	generation   int32
@@ -112,6 +113,9 @@ func (i *instance) Topics(ctx context.Context) ([]string, error) {
 func (i *instance) Partitions(ctx context.Context, topics []string) (map[string]int32, error) {
 	if i.hiddenTopic != "" && slices.Contains(topics, i.hiddenTopic) {
 		return nil, context.DeadlineExceeded
+	}
+	if slices.Contains(topics, i.deniedTopic) {
+		return nil, cluster.ErrorFor(errcode.TopicAuthorizationFailed, "describe %s", i.deniedTopic)
 	}
 	return i.Cluster.Partitions(ctx, topics)
 }

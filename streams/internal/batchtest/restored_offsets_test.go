@@ -1,6 +1,7 @@
 package batchtest
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"slices"
@@ -13,16 +14,20 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/offsetmeta"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/testkit/poll"
 	"github.com/moldau/moldau/moldautest"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/internal/cluster"
+	"github.com/moldau/moldau/streams/internal/logtest"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
-const wereRestored = "were restored, so records would pass a repartition topic twice"
+const wereRestored = "older offsets were restored"
+
+const offsetCopiesTopic = "app-moldau.offsets-changelog"
 
 // lastRepartitionTopic precedes the counts in each of the repartitionedCounts.
 const lastRepartitionTopic = "app-last-repartition"
@@ -107,56 +112,280 @@ func TestAllOffsetsAreRestoredWhileReadersAreStuck(t *testing.T) {
 	forEachRepartitionedCount(t, func(t *testing.T, r textRun) {
 		restore := r.saveOffsets()
 		r.putWhileReadersAreStuck()
-		for n := range int32(400) { // the check must look past these
-			r.putAborted(lastRepartitionTopic, n%2, minute(0))
-		}
-		restore(func(moldau.TopicPartition) bool { return true })
+		restore(anyPartition)
 		r.expectRefusalUntilAccepted()
 	})
 }
 
-// The writers must not send their records again before the readers notice.
 func TestAllOffsetsAreRestoredAfterAPurge(t *testing.T) {
 	forEachRepartitionedCount(t, func(t *testing.T, r textRun) {
 		restore := r.saveOffsets()
 		r.putInEachPartition()
 		r.advance(time.Minute)
-		restore(func(moldau.TopicPartition) bool { return true })
+		restore(anyPartition)
+		r.expectRefusal(wereRestored)
+	})
+}
+
+func anyPartition(moldau.TopicPartition) bool { return true }
+
+func isOfInput(p moldau.TopicPartition) bool { return p.Topic == "in" }
+
+// restartWithGuarantee switches between exactly-once and at-least-once.
+func (r textRun) restartWithGuarantee(exactlyOnce bool) {
+	for _, i := range r.instances {
+		i.config.ExactlyOnce = exactlyOnce
+	}
+	r.expectRestart()
+}
+
+// Each case names the guarantees before the backup, after it, and after the restore.
+func TestOffsetsAreRestoredWithAtLeastOnce(t *testing.T) {
+	for name, exactlyOnce := range map[string][3]bool{
+		"always":        {false, false, false},
+		"once":          {true, false, true},
+		"until restore": {false, false, true},
+		"until backup":  {false, true, true},
+		"again":         {false, true, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			forEachGrouping(t, func(t *testing.T, plan *taskrunner.Plan) {
+				r := newTextRun(t, 2)
+				r.start(1, plan, textConfig())
+				r.restartWithGuarantee(false)
+				r.putInEachPartition()
+				r.restartWithGuarantee(exactlyOnce[0])
+				restore := r.saveOffsets()
+				r.putInEachPartition()
+				r.restartWithGuarantee(exactlyOnce[1])
+				restore(isOfInput)
+				r.instances[0].config.ExactlyOnce = exactlyOnce[2]
+				r.expectRefusalUntilAccepted()
+			})
+		})
+	}
+}
+
+// No time passes between the backup and the crash.
+func TestLastCommitBeforeACrashIsUndone(t *testing.T) {
+	forEachRepartitionedCount(t, func(t *testing.T, r textRun) {
+		restore := r.saveOffsets()
+		r.putInEachPartition()
+		r.settle()
+		offsets, err := r.cluster.AllOffsets(t.Context(), application)
+		r.must(err)
+		for _, o := range offsets {
+			if strings.HasSuffix(o.Topic, "-repartition") {
+				r.must(r.cluster.DeleteRecords(t.Context(), []cluster.Position{o.Position}))
+			}
+		}
+		restore(isOfInput)
+		r.expectRefusalUntilAccepted()
+	})
+}
+
+// failOver gives the topic "in" another ID and translates the offsets, as a mirror does. The topic must
+// have the records of that many calls of putInEachPartition.
+func (r textRun) failOver(puts int) {
+	original := r.cluster.TopicID("in")
+	r.cluster.DeleteTopic("in")
+	r.createTopic("in", 2)
+	for range puts {
+		r.putInEachPartition()
+	}
+	translation := offsetmeta.NewTranslation(map[ident.TopicID]ident.TopicID{original: r.cluster.TopicID("in")})
+	r.cluster.EditOffsets(application, func(o *cluster.Offset) { o.Metadata = translation.Apply(o.Metadata) })
+}
+
+func TestInputFromBeforeAFailoverIsUndone(t *testing.T) {
+	forEachRepartitionedCount(t, func(t *testing.T, r textRun) {
+		restore := r.saveOffsets()
+		r.putInEachPartition()
+		r.advance(time.Minute)
+		restore(isOfInput)
+		r.failOver(2)
+		r.expectRefusalUntilAccepted()
+	})
+}
+
+// captureLog returns the messages that the instances log after their next restart.
+func (r textRun) captureLog() *strings.Builder {
+	log := new(strings.Builder)
+	for _, i := range r.instances {
+		i.config.Logger = logtest.To(func(msg string, _ error) { fmt.Fprintln(log, msg) })
+	}
+	return log
+}
+
+// expectWarningAtRestart also checks that the next restart does not repeat the warning.
+func (r textRun) expectWarningAtRestart(want string) {
+	r.t.Helper()
+	log := r.captureLog()
+	r.expectRestart()
+	if !strings.Contains(log.String(), want) {
+		r.t.Errorf("the log lacks %q:\n%s", want, log)
+	}
+	log.Reset()
+	r.expectRestart()
+	if strings.Contains(log.String(), want) {
+		r.t.Errorf("the log repeats %q", want)
+	}
+}
+
+const mayBeRestored = "older offsets may have been restored"
+
+// Without transactions, the offsets in a mirror's snapshot may be older than its records.
+func TestFailoverWithAtLeastOnceIsNoRestore(t *testing.T) {
+	forEachRepartitionedCount(t, func(t *testing.T, r textRun) {
+		r.restartWithGuarantee(false)
+		restore := r.saveOffsets()
+		r.putInEachPartition()
+		r.settle()
+		restore(isOfInput)
+		r.failOver(2)
+		r.expectWarningAtRestart(mayBeRestored)
+	})
+}
+
+// An earlier version writes no copies, and drops the entry that refers to them.
+func TestSeekUnderAnEarlierVersionIsNoRestore(t *testing.T) {
+	forEachRepartitionedCount(t, func(t *testing.T, r textRun) {
+		restore := r.saveOffsets()
+		r.putInEachPartition()
+		r.settle()
+		restore(func(p moldau.TopicPartition) bool { return isOfInput(p) || p.Topic == "other" })
+		entry := []byte(offsetmeta.CheckpointPrefix + offsetmeta.HashStore("moldau.offsets"))
+		unknown := []byte(offsetmeta.CheckpointPrefix + offsetmeta.HashStore("unknown"))
+		r.cluster.EditOffsets(application, func(o *cluster.Offset) {
+			o.Metadata = offsetmeta.Encode(bytes.ReplaceAll(offsetmeta.Decode(o.Metadata), entry, unknown))
+		})
+		r.expectWarningAtRestart(mayBeRestored)
+	})
+}
+
+func TestFirstStartWithAtLeastOnceAfterARestore(t *testing.T) {
+	t.Parallel()
+	b := streams.NewBuilder()
+	byKey(textSource(b, "in")).Count()
+	r := newTextRun(t, 2)
+	r.start(1, build(t, b).Plan(), textConfig())
+	r.settle()
+	restore := r.saveOffsets()
+	r.putInEachPartition()
+	r.settle()
+	restore(anyPartition)
+	r.instances[0].config.ExactlyOnce = false
+	r.expectWarningAtRestart(mayBeRestored)
+}
+
+func TestOffsetCopiesAreDeleted(t *testing.T) {
+	forEachRepartitionedCount(t, func(t *testing.T, r textRun) {
+		restore := r.saveOffsets()
+		r.putInEachPartition()
+		r.settle()
+		r.cluster.DeleteTopic(offsetCopiesTopic)
+		r.expectWarningAtRestart("copies of the offsets were deleted")
+		restore(isOfInput) // the tasks have written new copies without new input
+		r.expectRefusalUntilAccepted()
+	})
+}
+
+func TestOffsetCopiesAreNotAuthorized(t *testing.T) {
+	forEachRepartitionedCount(t, func(t *testing.T, r textRun) {
+		r.instances[0].deniedTopic = offsetCopiesTopic
+		log := r.captureLog()
+		r.putInEachPartition()
+		r.expectRestart()
+		if !strings.Contains(log.String(), "restored offsets may go unnoticed") {
+			t.Errorf("the log has no warning:\n%s", log)
+		}
+		r.instances[0].deniedTopic = ""
+		r.expectRestart()
+	})
+}
+
+func TestStoreCannotUseTheTopicOfTheOffsetCopies(t *testing.T) {
+	t.Parallel()
+	b := streams.NewBuilder()
+	byKey(textSource(b, "in")).Count(streams.Materialized("moldau.offsets"))
+	if _, err := b.Build(); !strings.Contains(fmt.Sprint(err), "is reserved") {
+		t.Errorf("the error is %v", err)
+	}
+}
+
+// The backup is ahead of the offsets that it replaces, so records would be skipped.
+func TestOffsetsFromBeforeASeekAreRestored(t *testing.T) {
+	forEachRepartitionedCount(t, func(t *testing.T, r textRun) {
+		restore := r.saveOffsets()
+		r.seek("in", -1)
+		r.accept()
+		r.restartTwiceWithoutProcessing()
+		restore(isOfInput)
+		r.expectRefusalUntilAccepted()
+	})
+}
+
+// The copies of earlier offsets are higher than the new ones.
+func TestOffsetThatMovesBackByItselfIsNoRestore(t *testing.T) {
+	t.Parallel()
+	for _, exactlyOnce := range []bool{false, true} {
+		r := startTwoTopicRun(t, byValue)
+		r.restartWithGuarantee(exactlyOnce)
+		r.seek("in", 100) // beyond the end, so the task resets its position
+		r.accept()
+		r.expectRestart()
+		r.expectRestart()
+
+		r.cluster.DeleteTopic("in-new")
+		r.deleteOffsets("in-new")
+		r.createTopic("in-new", 1)
+		r.expectRestart()
+		r.expectRestart()
+	}
+}
+
+// Tools can set offsets while an instance runs, if the group has removed it.
+func TestOffsetsAreRestoredWhileAnInstanceIsCutOff(t *testing.T) {
+	forEachRepartitionedCount(t, func(t *testing.T, r textRun) {
+		restore := r.saveOffsets()
+		r.putInEachPartition()
+		r.settle()
+		restore(isOfInput)
 		i := r.instances[0]
-		err := taskrunner.New(i, i.plan, i.config).StartManual(t.Context())
-		if !strings.Contains(fmt.Sprint(err), "older offsets were restored") {
-			t.Errorf("the error at the start is %v", err)
+		i.config.InstanceID = "new member ID"
+		err := i.runner.Rebalance(i.now())
+		if err == nil {
+			err = i.runner.RunUntilIdle(i.now())
+		}
+		if !strings.Contains(fmt.Sprint(err), wereRestored) {
+			t.Errorf("the error is %v, want %q", err, wereRestored)
 		}
 	})
 }
 
-// The offset of an input that was removed from the topology keeps its sums.
-func TestSumsOfARemovedInputAreIgnored(t *testing.T) {
-	t.Parallel()
-	count := func(readsOther bool) *streams.Builder {
-		b := streams.NewBuilder()
-		words := textSource(b, "in").Repartition(streams.Named("last"))
-		if readsOther {
-			words = words.Merge(textSource(b, "other"))
-		}
-		words.GroupByKey().Count(streams.Materialized(fmt.Sprint("counts-", readsOther)))
-		return b
-	}
-	r := newTextRun(t, 2)
-	r.start(1, build(t, count(true)).Plan(), textConfig())
-	r.putInEachPartition()
-	r.advance(time.Minute)
-	r.deploy(count(false))
-	r.settle()
-	r.cluster.EditOffsets(application, func(o *cluster.Offset) {
-		if o.Topic == "in" {
-			o.Offset = 0
-		}
-		if o.Topic != "other" {
-			o.Metadata = offsetmeta.Accept(o.Metadata)
+// The copies from before the seek are ahead of the offsets until the first commit is complete.
+func TestCrashIsNoRestore(t *testing.T) {
+	forEachGrouping(t, func(t *testing.T, plan *taskrunner.Plan) {
+		for _, exactlyOnce := range []bool{false, true} {
+			for steps := range int32(120) {
+				config := textConfig()
+				config.ExactlyOnce = exactlyOnce
+				r := newTextRun(t, 2)
+				r.start(1, plan, config)
+				i := r.instances[0]
+				r.putInEachPartition()
+				i.crash(1 + steps)
+				r.expectRestart()
+
+				r.seek("in", -2)
+				r.accept()
+				i.kill()
+				i.restart()
+				i.crash(1 + steps)
+				r.expectRestart()
+			}
 		}
 	})
-	r.restartTwiceWithoutProcessing()
 }
 
 // restartTwiceWithoutProcessing checks the first checkpoints after a change of the offsets.
@@ -168,7 +397,6 @@ func (r textRun) restartTwiceWithoutProcessing() {
 	r.expectRestart()
 }
 
-// The unread records in the repartition topic name offsets that are higher than the accepted ones.
 func TestAcceptedSeekIsNoRestore(t *testing.T) {
 	forEachRepartitionedCount(t, func(t *testing.T, r textRun) {
 		r.putWhileReadersAreStuck()
@@ -188,7 +416,7 @@ func (r textRun) putWhileReadersAreStuck() {
 	i.stalledTopic = ""
 }
 
-// A shutdown purges the repartition topic, usually before a poll has seen the last upstream commit.
+// A shutdown purges the repartition topic.
 func TestOffsetsAreRestoredAfterAShutdown(t *testing.T) {
 	t.Parallel()
 	b := streams.NewBuilder()
@@ -225,4 +453,26 @@ func TestOffsetsAreRestoredAfterAShutdown(t *testing.T) {
 		return nil
 	})
 	wait()
+}
+
+// A transaction that a failed instance has left open precedes the copies that reveal the restore.
+func TestOffsetsAreRestoredBehindAnOpenTransaction(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 2)
+	r.start(2, countPlans(t)["unordered"], textConfig())
+	r.putInEachPartition()
+	r.settle()
+	restore := r.saveOffsets()
+	r.putInEachPartition()
+	r.instances[1].hang(false /* commits */, func() {
+		healthy := r.instances[0]
+		healthy.runUntilIdle()
+		healthy.kill()
+		restore(isOfInput)
+		healthy.restart()
+		err := healthy.runner.RunUntilIdle(healthy.now())
+		if err == nil || !strings.Contains(err.Error(), wereRestored) {
+			t.Errorf("got %v, want an error with %q", err, wereRestored)
+		}
+	})
 }

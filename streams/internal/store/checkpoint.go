@@ -219,7 +219,12 @@ func (s *Store) expectsNoLaterRecords(c checkpoint) bool {
 // records below c.start do not count, because the owner that committed c may never have seen them.
 // If a mismatch was accepted, the caller passes an empty c, which allows everything.
 func (s *Store) checkRestored(c checkpoint) error {
-	if !s.expectsNoLaterRecords(c) || !s.last.isKnown() || s.last.end <= max(c.last.end, c.start) {
+	if !c.transactional || !s.last.isKnown() || s.last.end <= max(c.last.end, c.start) {
+		return nil
+	}
+	if !s.expectsNoLaterRecords(c) { // the first commit without a transaction may have failed
+		s.manager.config.Logger.Warn("older offsets may have been restored, because the changelog is ahead of them",
+			"store", s.spec.Name, "changelog", s.Changelog())
 		return nil
 	}
 	return Mismatch(s.manager.config.Application, "store %s is ahead of the input offsets: changelog %v has "+

@@ -63,12 +63,12 @@ func hashTopicID(id ident.TopicID) moldau.Timestamp {
 
 // taskCheckpoint is what a running task needs to write its checkpoint.
 type taskCheckpoint struct {
-	feedsState       bool           // the task's input can reach a changelog
-	isFirst          bool           // an input was opened without a checkpoint
-	fitting          map[*Store]int // how many of each store's entries fit into the metadata
-	names            []string       // of those entries in Task.metadata
-	hasCommitEntry   bool
-	loggedOmittedSum bool // see reservePositionSum
+	feedsState        bool           // the task's input can reach a changelog
+	isFirst           bool           // an input was opened without a checkpoint
+	fitting           map[*Store]int // how many of each store's entries fit into the metadata
+	names             []string       // of those entries in Task.metadata
+	hasCommitEntry    bool
+	hasCopyGeneration bool
 	// partitionCounts has the value of partitionCountEntry for each input topic that gets one.
 	partitionCounts map[string]int32
 	// uncommitted has the partition counts of the topics that have no current topic entry yet.
@@ -199,13 +199,12 @@ func (t *Task) fitOptionalStoreEntries() {
 // fitTopicEntries chooses the topics whose entries recordCommittedTopics adds later.
 func (t *Task) fitTopicEntries() {
 	t.checkpoint.growths = t.worker.instance.outputGrowths.Load()
-	if !t.describesApplication() {
+	if t.ID.Partition != 0 || !t.sub.hasChangelog() {
 		return
 	}
 	counts := t.worker.instance.topicsFeedingState()
 	topics := slices.Sorted(maps.Keys(counts))
-	t.dropEntriesOfOtherTopics(topicEntryPrefix, topicEntry, topics)
-	t.releasePositionSums()
+	t.dropOtherTopicEntries(topics)
 	for _, topic := range topics {
 		if !t.budget.reserveOptional(topicEntry(topic)) {
 			delete(counts, topic)
@@ -214,23 +213,15 @@ func (t *Task) fitTopicEntries() {
 	t.checkpoint.uncommitted = counts
 }
 
-// describesApplication reports whether a task's checkpoint also has entries about the inputs of
-// other tasks.
-func (p *Plan) describesApplication(id TaskID) bool {
-	return id.Partition == 0 && p.Subs[id.Sub].hasChangelog()
-}
-
-func (t *Task) describesApplication() bool { return t.worker.instance.plan.describesApplication(t.ID) }
-
-// dropEntriesOfOtherTopics drops the entries with a prefix, except for those of the given topics. The
-// others are topics of a pattern that were deleted while the task was open.
-func (t *Task) dropEntriesOfOtherTopics(prefix string, entryOf func(topic string) string, topics []string) {
+// dropOtherTopicEntries drops the topic entries, except for those of the given topics. The others are
+// topics of a pattern that were deleted while the task was open.
+func (t *Task) dropOtherTopicEntries(topics []string) {
 	isCurrent := make(map[string]bool)
 	for _, topic := range topics {
-		isCurrent[entryOf(topic)] = true
+		isCurrent[topicEntry(topic)] = true
 	}
 	for name := range t.budget.hasRoom {
-		if strings.HasPrefix(name, prefix) && !isCurrent[name] {
+		if strings.HasPrefix(name, topicEntryPrefix) && !isCurrent[name] {
 			t.budget.releaseOptional(name)
 			delete(t.metadata, name)
 		}
@@ -275,12 +266,13 @@ func (t *Task) guardInput(in *inputPartition) error {
 	// The fetcher does not have the queue yet, so this needs no lock.
 	in.queue.mu.topic = t.bounds[p].ID // lets the fetcher notice that the topic is recreated later
 	before := found[topicIDEntry]
-	in.topicID = hashTopicID(t.bounds[p].ID)
-	isRecreated := before != 0 && in.topicID != 0 && before != in.topicID
+	now := hashTopicID(t.bounds[p].ID)
+	isRecreated := before != 0 && now != 0 && before != now
 	if isRecreated && in.position > 0 {
 		return store.Mismatch(t.worker.instance.config.Application, "the state does not match the input: topic %s "+
 			"was deleted and recreated after offset %d of %v was committed", p.Topic, in.position, p)
 	}
+	t.openOffsetCopy(in, found)
 	return nil
 }
 
@@ -318,6 +310,9 @@ func (t *Task) checkpointInput(in *inputPartition) {
 		*t.metadataEntry(offsetEntry) = moldau.Timestamp(in.position)
 		*t.metadataEntry(topicIDEntry) = hashTopicID(in.queue.topicID())
 		*t.metadataEntry(initialEndEntry) = moldau.Timestamp(in.queue.guard.initialEnd)
+	}
+	if t.checkpoint.hasCopyGeneration {
+		*t.metadataEntry(copyGenerationEntry()) = in.copied.generation
 	}
 	delete(t.metadata, partitionCountEntry)
 	if count, ok := t.checkpoint.partitionCounts[in.queue.Topic]; ok {

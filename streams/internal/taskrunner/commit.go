@@ -55,8 +55,7 @@ func (w *Worker) commit() error {
 	// Note in the offset metadata which input topics have an offset for every partition, so that a
 	// later run can tell if offsets were deleted.
 	w.recordCommittedTopics()
-	w.recordPolledPositionSums() // they reveal that older offsets were restored
-	w.raiseInitialPartitions()   // likewise for the added partitions of a source that starts at the end
+	w.raiseInitialPartitions() // likewise for the added partitions of a source that starts at the end
 	if !w.needsCommit() {
 		w.maybePurge() // deletes the records of internal topics that are no longer needed
 		return nil
@@ -65,6 +64,7 @@ func (w *Worker) commit() error {
 	if err := w.flushCaches(); err != nil {
 		return err
 	}
+	w.beginOffsetCopies() // a topic repeats the offsets, to reveal that a tool has restored older ones
 	if err := w.flush(); err != nil {
 		return err
 	}
@@ -128,6 +128,9 @@ func (w *Worker) commit() error {
 		}
 		t.commitNeeded = false
 		t.onCommitted() // resets the counters of uncommitted work
+	}
+	if err := w.finishOffsetCopies(); err != nil {
+		return err
 	}
 	// A worker that has processed all input commits before the interval ends. The duration of this
 	// commit decides how soon it may do so.

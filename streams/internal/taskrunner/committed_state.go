@@ -4,6 +4,8 @@ import (
 	"context"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
@@ -74,4 +76,32 @@ func (i *Instance) fetchBounds(ctx context.Context, partitions []moldau.TopicPar
 		}
 		return err
 	})
+}
+
+// fetchBatches fetches one partition, with retries. It returns the committed batches, or all of them with
+// the markers if uncommitted is set. It also returns the next position, which is from if there are none.
+func (i *Instance) fetchBatches(
+	ctx context.Context, from cluster.Position, uncommitted bool,
+) (batches []record.Batch, next cluster.Position, err error) {
+	fetch := i.cluster.Fetch
+	selectBatches := (*cluster.Fetched).CommittedBatches
+	if uncommitted {
+		fetch = i.cluster.FetchUncommitted
+		selectBatches = (*cluster.Fetched).AllBatches
+	}
+	err = i.retry(ctx, func() error {
+		fetched, err := fetch(ctx, []cluster.Position{from}, fetchWait)
+		if err != nil {
+			return err
+		}
+		if len(fetched) == 0 {
+			return cluster.ErrorFor(errcode.LeaderNotAvailable, "read %v", from.TopicPartition)
+		}
+		if err := cluster.ErrorFor(fetched[0].Code, "read %v", from.TopicPartition); err != nil {
+			return err
+		}
+		batches, next, err = selectBatches(&fetched[0], from)
+		return err
+	})
+	return batches, next, err
 }

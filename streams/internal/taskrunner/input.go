@@ -14,7 +14,6 @@ type inputPartition struct {
 	source            Source // source.Flow identifies it, and says how its records are ordered with others
 	initialPartitions int32  // of its topic; only if source.Latest is set
 	queue             *queue
-	topicID           moldau.Timestamp // from hashTopicID when the task opened, and only if it feeds state
 	newHandler        func(topic string) SourceHandler
 	prefetch          func(keys [][]byte) error // loads the state of a batch's keys; may be nil
 	keys              [][]byte                  // scratch
@@ -34,6 +33,7 @@ type inputPartition struct {
 	lanesChanged      bool                // watermark must be derived again from those of the lanes
 	clock             sourceClock         // yields the watermark; only for an input topic
 	saved             savedLanes          // the lanes' positions, if they are too many for the offset metadata
+	copied            inputCopy           // the copy of the committed offset in a topic
 
 	// A lane is the sequence of records that one upstream task (a writer) has put into a
 	// repartition partition. A header on the records names the writer. lanes[1+n] has the records

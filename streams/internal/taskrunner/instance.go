@@ -113,15 +113,16 @@ type Instance struct {
 	workers []*Worker
 
 	// The components that the workers share.
-	group      *membership.Group
-	stores     *store.Manager
-	standbys   *store.Standbys
-	fetcher    *Fetcher
-	globals    globals
-	poller     progressPoller // reads the progress of all tasks from the group's offsets
-	topicWatch topicWatch     // notices deleted topics
-	queries    queryState     // which stores interactive queries may read
-	locations  locationCache  // which instance has which task
+	group        *membership.Group
+	stores       *store.Manager
+	standbys     *store.Standbys
+	fetcher      *Fetcher
+	globals      globals
+	poller       progressPoller // reads the progress of all tasks from the group's offsets
+	topicWatch   topicWatch     // notices deleted topics
+	offsetCopies offsetCopies   // reveal that a tool has restored older offsets
+	queries      queryState     // which stores interactive queries may read
+	locations    locationCache  // which instance has which task
 
 	// What the group goroutine knows about the input topics.
 	tasks        []TaskID         // of the whole application; only the group goroutine modifies it
@@ -180,6 +181,7 @@ func New(c cluster.Cluster, plan *Plan, config Config) *Instance {
 	i.globals.instance = i
 	i.poller.init(i)
 	i.topicWatch.init(i)
+	i.offsetCopies.init(config.Application)
 	i.mu.matched = make(map[string]*regexp.Regexp)
 	i.mu.counts = make(map[string]int32)
 	i.mu.added = make(map[string]int32)

@@ -71,7 +71,7 @@ func (i *Instance) prepareTopics(ctx context.Context) error {
 	if err := i.checkStorePartitioning(ctx); err != nil {
 		return err
 	}
-	if err := i.checkRepartitionTails(ctx); err != nil {
+	if err := i.prepareOffsetCopies(ctx); err != nil {
 		return err
 	}
 	if err := i.updateTopicConfigs(ctx); err != nil {

@@ -155,21 +155,8 @@ func (i *Instance) fetchLanePositions(ctx context.Context, o committedOffset) ([
 	at := cluster.At(o.TopicPartition, moldau.Offset(o.entries[laneRecordEntry]))
 	for at.Offset >= bounds[o.TopicPartition].LogStart && at.Offset < bounds[o.TopicPartition].HighWatermark {
 		var batches []record.Batch
-		err := i.retry(ctx, func() error {
-			// The record may follow another instance's open transaction. The checksum vouches for it.
-			fetched, err := i.cluster.FetchUncommitted(ctx, []cluster.Position{at}, fetchWait)
-			if err != nil {
-				return err
-			}
-			if len(fetched) == 0 {
-				return nil
-			}
-			if err := cluster.ErrorFor(fetched[0].Code, "read %v", o.TopicPartition); err != nil {
-				return err
-			}
-			batches, at, err = fetched[0].AllBatches(at)
-			return err
-		})
+		// The record may follow another instance's open transaction. The checksum vouches for it.
+		batches, at, err = i.fetchBatches(ctx, at, true /* uncommitted */)
 		if err != nil {
 			return nil, err
 		}

@@ -224,6 +224,7 @@ func (t *Task) chooseMetadataEntries() (err error) {
 	omittedNames := t.addGeneratedNames() // of stores and topics, to detect that a change has renamed them
 	omittedStores := t.fitStoreEntries()
 	omitted = slices.Concat(omitted, omittedNames, omittedStores)
+	t.fitCopyGeneration()
 	t.fitOptionalStoreEntries()
 	t.fitPartitionCounts()
 	t.addGlobalTopicEntries()

@@ -64,7 +64,7 @@ func (i *Instance) checkOffsets(ctx context.Context) error {
 			}
 		}
 	}
-	if err := i.checkPositionSums(decodeOffsets(offsets)); err != nil {
+	if err := i.checkRestoredOffsets(ctx); err != nil {
 		return err
 	}
 	return i.checkChangelogsHaveOffsets(ctx, own)

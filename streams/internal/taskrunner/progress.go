@@ -33,7 +33,6 @@ type progressSnapshot struct {
 	deadLetters      deadLetterProgress          // zero unless Instance.deadLetterSink is set
 	upstream         map[string]upstreamProgress // of other applications that write our input
 	highestEntries   map[int]entries             // by sub-topology, the maximum of each metadata entry
-	positionSums     positionSums                // of the committed offsets
 	cuts             []cutProgress               // newest first
 	// laneFloors has, for each lane of a repartition topic, the lowest timestamp that its writer
 	// may still send.
@@ -101,9 +100,6 @@ func newProgressSnapshot(now time.Time, sources []trackedSource, offsets []commi
 		p.predatesLanes = !o.hasProgress && o.time != moldau.NoTimestamp
 		s.partitions[o.TopicPartition] = p
 	}
-	// An accepted offset may be beyond the end of a truncated log, and is then about to be lowered.
-	isBeyondEnd := func(o committedOffset) bool { return o.Offset > s.partitions[o.TopicPartition].HighWatermark }
-	s.positionSums = sumPositions(slices.DeleteFunc(slices.Clone(offsets), isBeyondEnd))
 	for _, source := range sources {
 		if s.highestEntries[source.sub] == nil {
 			s.highestEntries[source.sub] = make(entries)

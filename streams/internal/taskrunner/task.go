@@ -90,7 +90,6 @@ type Task struct {
 	commitNeeded bool
 	uncommitted  uncommittedWork
 	lastInput    *Input        // of the record that was processed last
-	lastPosition inputPosition // of that record
 	processed    *atomic.Int64 // all records, for metrics
 
 	// Failures that outlast a record. retry and search point into the worker's maps. Once fatal is
@@ -266,7 +265,6 @@ func (t *Task) process(limit int, startsRound bool) (failed *Input, n int, err e
 		}
 		t.In = in
 		t.lastInput = in
-		t.lastPosition = inputPosition{topicID: in.topicID, end: in.Offset + 1}
 		// The watchdog reports this record if user code does not return.
 		t.worker.activity.at(in)
 		in.handler.Process()

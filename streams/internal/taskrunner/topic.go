@@ -44,14 +44,15 @@ func (t *Task) Topic(name string, internal bool) *Topic {
 	}
 	repartition := &Topic{topicBuffers: topic.topicBuffers, end: new(headerBuffer)}
 	reader := t.sub.RepartitionSinks[name] // describes the source that reads the topic
-	if reader == nil {
+	// Only a reader with lanes must know which task wrote each record, and its watermark.
+	if reader == nil || !t.worker.instance.config.needsLanes(reader) {
 		return repartition
 	}
 	// All sink nodes of the task that write this topic share one writer.
-	writer := Once(t, reader, func() *repartitionWriter { return t.newRepartitionWriter(reader) })
-	if writer == nil {
-		return repartition
-	}
+	writer := Once(t, reader, func() *repartitionWriter {
+		watermark := t.sinkWatermark(reader.Sink).entry // points to the value that the task commits
+		return &repartitionWriter{partition: t.ID.Partition, isOrdered: reader.Ordered, watermark: watermark}
+	})
 	repartition.writer = writer
 	// An operator may get the same record twice: through this topic (the copy), and through one
 	// that its task writes to itself so as not to wait for the copies (the original). A further

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/streamstopic"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
@@ -126,6 +127,11 @@ func (i *Instance) wantedConfigs() map[string]map[string]string {
 		configs := i.config.TopicConfigs.forTopic(name)
 		maps.Copy(configs, required)
 		wanted[i.topicName(name, true /* internal */)] = configs
+	}
+	if i.offsetCopies.isUsed {
+		configs := i.config.TopicConfigs.forTopic(streamstopic.OffsetCopiesStore + changelogSuffix)
+		maps.Copy(configs, offsetCopiesConfigs())
+		wanted[i.offsetCopies.partition.Topic] = configs
 	}
 	return wanted
 }

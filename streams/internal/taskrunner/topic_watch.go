@@ -190,6 +190,8 @@ func (w *topicWatch) deletionError(topic, problem string) error {
 	switch {
 	case slices.ContainsFunc(i.changelogs(i.allTasks()), isOfTopic):
 		remedy = "Keep the state directories and start the instances again, which refills the changelog from them"
+	case topic == i.offsetCopies.partition.Topic:
+		remedy = "Start the instances again, which creates it. No state is lost"
 	case i.isInternal(topic):
 		remedy = fmt.Sprintf("The records that were not read from it are lost. Stop all instances, and process the "+
 			"input again with `moldau streams reset %s`", i.config.Application)

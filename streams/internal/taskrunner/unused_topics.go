@@ -66,7 +66,7 @@ func (i *Instance) unusedTopics(ctx context.Context) ([]string, error) {
 
 // usedTopics returns the topics that the plan names.
 func (i *Instance) usedTopics() map[string]bool {
-	used := make(map[string]bool)
+	used := map[string]bool{i.offsetCopies.partition.Topic: i.offsetCopies.isUsed}
 	for _, sub := range i.plan.Subs {
 		for _, source := range sub.Sources {
 			if source.Pattern == nil {

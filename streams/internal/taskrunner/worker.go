@@ -57,8 +57,6 @@ type Worker struct {
 	pacer    commitPacer  // keeps slow user functions from delaying a commit
 	early    earlyCommits // spaces the commits that happen when all input is processed
 	purgeAt  moldau.Timestamp
-	// positionSumsAt is when the tasks next update their sums of the group's offsets.
-	positionSumsAt moldau.Timestamp
 
 	// The current iteration.
 	now          moldau.Timestamp // the wall-clock time at which it began
@@ -152,7 +150,6 @@ func (w *Worker) run(ctx context.Context) error {
 // reprocesses the records.
 func (w *Worker) drain() error {
 	w.purgeAt = 0 // purge now, because there may be no next owner to do it
-	w.recordFinalPositionSums()
 	err := w.commitBeforeClosing(w.tasks)
 	if unfinished := w.checkRefillsFinished(err); unfinished != nil {
 		return errors.Join(unfinished, w.discardTasks())

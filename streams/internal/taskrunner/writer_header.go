@@ -2,7 +2,6 @@ package taskrunner
 
 import (
 	"encoding/binary"
-	"slices"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/record"
@@ -13,15 +12,14 @@ import (
 // record, so that it can merge the records of all writers by timestamp. It is the last header of
 // the first record of each batch, and of each record whose writer differs from that of the previous
 // one. The value is the writer's partition as an unsigned varint and its watermark (the lowest
-// timestamp that it still expects to write) as a signed one. An inputPosition may follow, as two
-// unsigned varints. Kafka Streams treats it like any other header.
+// timestamp that it still expects to write) as a signed one. Readers ignore further bytes. Kafka
+// Streams treats it like any other header.
 const writerHeaderKey = "moldau.writer"
 
 // writerTag is the content of a writer header.
 type writerTag struct {
 	partition int
 	watermark moldau.Timestamp
-	input     inputPosition
 }
 
 // runWriter adds records to the buffers of a topic, and a header to those that start a run: a
@@ -30,34 +28,12 @@ type runWriter interface {
 	addTo(*producer.Buffer, *record.Record)
 }
 
-// repartitionWriter is a task's output to a repartition topic whose records need writer headers.
+// repartitionWriter is a task's output to a repartition topic whose reader has lanes.
 type repartitionWriter struct {
 	partition int32
 	isOrdered bool // Flow.Ordered of the reader
 	watermark *moldau.Timestamp
-	input     *inputPosition // nil if the headers omit it
 	headers   headerBuffer
-}
-
-// newRepartitionWriter returns the writer for the topic that reader describes, or nil if it needs none.
-// A reader with lanes must know which task wrote each record, and its watermark. If the
-// records reach state, checkRepartitionTails must know how far that task had read.
-func (t *Task) newRepartitionWriter(reader *Flow) *repartitionWriter {
-	i := t.worker.instance
-	isReader := func(s Source) bool { return s.Flow == reader }
-	namesInput := i.config.ExactlyOnce && slices.ContainsFunc(i.plan.sourcesFeedingState(), isReader)
-	if !i.config.needsLanes(reader) && !namesInput {
-		return nil
-	}
-	w := &repartitionWriter{
-		partition: t.ID.Partition,
-		isOrdered: reader.Ordered,
-		watermark: t.sinkWatermark(reader.Sink).entry, // points to the value that the task commits
-	}
-	if namesInput {
-		w.input = &t.lastPosition
-	}
-	return w
 }
 
 // addTo copies r to a buffer. In an ordered topic, a record that is behind the watermark always gets a
@@ -70,10 +46,6 @@ func (w *repartitionWriter) addTo(buffer *producer.Buffer, r *record.Record) {
 	}
 	w.headers.value = binary.AppendUvarint(w.headers.value[:0], uint64(w.partition))
 	w.headers.value = binary.AppendVarint(w.headers.value, int64(*w.watermark))
-	if w.input != nil {
-		w.headers.value = binary.AppendUvarint(w.headers.value, uint64(w.input.topicID))
-		w.headers.value = binary.AppendUvarint(w.headers.value, uint64(w.input.end))
-	}
 	buffer.StartRun(w, w.headers.tag(r, writerHeaderKey))
 }
 
@@ -142,26 +114,8 @@ func parseWriterHeader(headers []moldau.Header) (writerTag, bool) {
 	if n <= 0 || partition >= maxLanes-1 {
 		return writerTag{}, false
 	}
-	value = value[n:]
-	watermark, n := binary.Varint(value)
-	if n <= 0 {
-		return writerTag{}, false
-	}
-	return writerTag{
-		partition: int(partition),
-		watermark: moldau.Timestamp(watermark),
-		input:     parseInputPosition(value[n:]),
-	}, true
-}
-
-// parseInputPosition returns the zero value if b has no position.
-func parseInputPosition(b []byte) inputPosition {
-	topicID, n := binary.Uvarint(b)
-	if n <= 0 {
-		return inputPosition{}
-	}
-	end, _ := binary.Uvarint(b[n:])
-	return inputPosition{topicID: moldau.Timestamp(topicID), end: moldau.Offset(end)}
+	watermark, n := binary.Varint(value[n:])
+	return writerTag{partition: int(partition), watermark: moldau.Timestamp(watermark)}, n > 0
 }
 
 // stripWriterHeader removes the writer header from the current record and takes over its watermark

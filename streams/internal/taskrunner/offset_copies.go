@@ -1,0 +1,237 @@
+package taskrunner
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/offsetmeta"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/proto/streamstopic"
+	"github.com/moldau/moldau/streams/internal/cluster"
+)
+
+// If a tool restores older offsets together with their metadata, each of them looks as if a task had
+// committed it. A changelog reveals that only for its own task, and only with transactions. Tasks that
+// feed state therefore also write their offsets to a compacted topic. A copy is part of the transaction
+// of its offset, or is written after the commit if there is none. So it is ahead of the group's offset
+// only if a commit was undone; see restored_offsets.go and docs/adr/0086.
+
+// copyGenerationEntry names the entry of a checkpoint that has offsetCopy.generation. It is named like
+// that of a store, which proves to `moldau streams reset` that the topic is the application's.
+func copyGenerationEntry() string {
+	return offsetmeta.CheckpointPrefix + offsetmeta.HashStore(streamstopic.OffsetCopiesStore)
+}
+
+// offsetCopy is the value of a record in that topic. The key is the name of the input partition.
+type offsetCopy struct {
+	// generation grows whenever the offset may rightly have moved back, as after `moldau streams accept`
+	// or with a recreated topic. Copies of earlier generations then prove nothing. 0 is unknown.
+	generation moldau.Timestamp
+	offset     moldau.Offset
+	// topicID is from hashTopicID, and is 0 for a copy that was written in a transaction.
+	topicID moldau.Timestamp
+}
+
+func (c offsetCopy) encode() []byte {
+	b := binary.AppendVarint(nil, int64(c.generation))
+	b = binary.AppendVarint(b, int64(c.offset))
+	return binary.AppendVarint(b, int64(c.topicID))
+}
+
+// decodeOffsetCopy returns the zero value if b is invalid. It ignores further fields.
+func decodeOffsetCopy(b []byte) offsetCopy {
+	var fields [3]int64
+	for n := range fields {
+		value, size := binary.Varint(b)
+		if size <= 0 {
+			return offsetCopy{}
+		}
+		fields[n] = value
+		b = b[size:]
+	}
+	return offsetCopy{
+		generation: moldau.Timestamp(fields[0]),
+		offset:     moldau.Offset(fields[1]),
+		topicID:    moldau.Timestamp(fields[2]),
+	}
+}
+
+// offsetCopies is an instance's view of the topic with the copies.
+type offsetCopies struct {
+	partition     moldau.TopicPartition // the topic's only one
+	isUsed        bool                  // set before the goroutines start
+	checking      chan struct{}         // has an element while a check runs
+	checkedMember string                // the member ID at the last check that passed; guarded by checking
+	lastRead      sync.Map              // the offsetCopy of each key, as of that check
+	logRejection  sync.Once
+}
+
+func (c *offsetCopies) init(application string) {
+	c.partition = moldau.TopicPartition{Topic: ChangelogName(application, streamstopic.OffsetCopiesStore)}
+	c.checking = make(chan struct{}, 1)
+}
+
+// find returns the zero value if the last check has read no copy of an input's offset.
+func (c *offsetCopies) find(input moldau.TopicPartition) offsetCopy {
+	value, _ := c.lastRead.Load(input.String())
+	found, _ := value.(offsetCopy)
+	return found
+}
+
+// needsOffsetCopies reports whether restored offsets could escape the checkpoints of the changelogs.
+func (i *Instance) needsOffsetCopies() bool {
+	for n, feedsState := range i.plan.feedsState() {
+		readsRepartitionTopic := slices.ContainsFunc(i.plan.Subs[n].Sources, func(s Source) bool { return s.Internal })
+		if feedsState && (readsRepartitionTopic || !i.config.ExactlyOnce) {
+			return true
+		}
+	}
+	return false
+}
+
+// prepareOffsetCopies creates the topic if it is needed. A topic that exists is used in any case, because
+// an earlier run may have been without transactions. An application whose ACLs do not cover it runs without.
+func (i *Instance) prepareOffsetCopies(ctx context.Context) error {
+	if !slices.Contains(i.plan.feedsState(), true) {
+		return nil
+	}
+	topic := i.offsetCopies.partition.Topic
+	offsets, err := i.fetchAllOffsets(ctx) // first, because another instance may create the topic and commit
+	if err != nil {
+		return err
+	}
+	count, err := i.fetchPartitionCount(ctx, topic)
+	i.offsetCopies.isUsed = count > 0 || i.needsOffsetCopies()
+	if err == nil && count == 0 && i.offsetCopies.isUsed {
+		hadCopy := func(o committedOffset) bool { return o.entries[copyGenerationEntry()] != 0 }
+		if slices.ContainsFunc(decodeOffsets(offsets), hadCopy) {
+			i.log("the copies of the offsets were deleted or not mirrored",
+				errors.New("if older offsets were restored meanwhile, that goes unnoticed"), "topic", topic)
+		}
+		// Segments have only 4 MiB, because a start reads the whole topic and the last one is not compacted.
+		defaults := map[string]string{"segment.bytes": "4194304"}
+		err = i.createInternalTopic(ctx, cluster.Topic{Name: topic, Partitions: 1, Config: defaults})
+	}
+	code := cluster.CodeOf(err)
+	if code != errcode.TopicAuthorizationFailed && code != errcode.PolicyViolation {
+		return err
+	}
+	if i.offsetCopies.isUsed {
+		i.log("cannot keep copies of the offsets, so restored offsets may go unnoticed",
+			fmt.Errorf("%w: create the topic with one partition, and let the application read and write it", err),
+			"topic", topic)
+	}
+	i.offsetCopies.isUsed = false
+	return nil
+}
+
+// offsetCopiesConfigs returns the configs that the topic must have.
+func offsetCopiesConfigs() map[string]string {
+	return map[string]string{
+		"cleanup.policy":        "compact",
+		"min.compaction.lag.ms": "0", // a start reads all records
+	}
+}
+
+// inputCopy is what a task knows about the copy of an input's offset.
+type inputCopy struct {
+	generation moldau.Timestamp // 0 if the offset is not copied
+	offset     moldau.Offset    // no copy of the generation is higher
+	isWritten  bool             // the topic has a copy with these values, or will once the commit is done
+}
+
+// fitCopyGeneration makes room for the entry. Without it, restored offsets cause only a warning.
+func (t *Task) fitCopyGeneration() {
+	i := t.worker.instance
+	if i.offsetCopies.isUsed && i.plan.feedsState()[t.ID.Sub] {
+		t.checkpoint.hasCopyGeneration = t.budget.reserveOptional(copyGenerationEntry())
+	}
+}
+
+// openOffsetCopy continues the generation in an input's checkpoint, or starts one.
+func (t *Task) openOffsetCopy(in *inputPartition, checkpoint entries) {
+	copies := &t.worker.instance.offsetCopies
+	if !copies.isUsed {
+		return
+	}
+	last := copies.find(in.queue.TopicPartition)
+	generation := checkpoint[copyGenerationEntry()]
+	if generation == 0 {
+		generation = t.worker.generationAfter(last.generation)
+	}
+	in.copied = inputCopy{
+		generation: generation,
+		offset:     in.position,
+		isWritten:  last.generation == generation && last.offset == in.position,
+	}
+	t.commitNeeded = t.commitNeeded || !in.copied.isWritten
+}
+
+// generationAfter returns at least the time, which also exceeds the generations that this instance has not read.
+func (w *Worker) generationAfter(earlier moldau.Timestamp) moldau.Timestamp {
+	return max(earlier+1, w.now)
+}
+
+// beginOffsetCopies notes the offsets of the next commit. With transactions, it adds their copies to it.
+func (w *Worker) beginOffsetCopies() {
+	for _, t := range w.tasks {
+		for _, in := range t.inputs {
+			c := &in.copied
+			if !t.commitNeeded || c.generation == 0 || in.position == c.offset {
+				continue
+			}
+			if in.position < c.offset { // an accepted offset was beyond the end of the log
+				c.generation = w.generationAfter(c.generation)
+			}
+			c.offset = in.position
+			c.isWritten = false
+		}
+	}
+	if w.instance.config.ExactlyOnce {
+		w.addOffsetCopies()
+	}
+}
+
+// finishOffsetCopies writes the copies after a commit without a transaction. If a crash prevents that,
+// undoing the commit has the same effect as a crash before it.
+func (w *Worker) finishOffsetCopies() error {
+	if w.instance.config.ExactlyOnce || !w.instance.offsetCopies.isUsed {
+		return nil
+	}
+	w.addOffsetCopies()
+	return w.flush()
+}
+
+func (w *Worker) addOffsetCopies() {
+	i := w.instance
+	for _, t := range w.tasks {
+		for _, in := range t.inputs {
+			if in.copied.generation == 0 || in.copied.isWritten {
+				continue
+			}
+			value := offsetCopy{generation: in.copied.generation, offset: in.copied.offset}
+			if !i.config.ExactlyOnce {
+				value.topicID = hashTopicID(in.queue.topicID())
+			}
+			w.producer.Buffer(i.offsetCopies.partition).Add(&record.Record{
+				Timestamp: w.now,
+				Key:       []byte(in.queue.TopicPartition.String()),
+				Value:     value.encode(),
+			})
+			in.copied.isWritten = true
+		}
+	}
+}
+
+// isAheadOf reports whether c is of a later commit than an offset of the given generation, and differs from it.
+func (c offsetCopy) isAheadOf(generation moldau.Timestamp, offset moldau.Offset) bool {
+	order := cmp.Or(cmp.Compare(c.generation, generation), cmp.Compare(c.offset, offset))
+	return order > 0 && c.offset != offset
+}

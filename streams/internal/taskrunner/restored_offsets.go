@@ -1,0 +1,175 @@
+package taskrunner
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/streams/internal/cluster"
+	"github.com/moldau/moldau/streams/internal/store"
+)
+
+// copiesReadTimeout limits how long a broker that does not respond delays the first tasks.
+const copiesReadTimeout = 15 * time.Second
+
+// checkRestoredOffsets returns an error if offsets that feed state are older than their copies; see
+// offset_copies.go. Tools can set offsets only while the group has no members, so one check for each
+// member ID is enough.
+func (i *Instance) checkRestoredOffsets(ctx context.Context) error {
+	c := &i.offsetCopies
+	if !c.isUsed {
+		return nil
+	}
+	select {
+	case c.checking <- struct{}{}:
+		defer func() { <-c.checking }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	member := i.group.Member().ID
+	if member != "" && member == c.checkedMember {
+		return nil
+	}
+	err := i.readOffsetCopies(ctx)
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	if err != nil {
+		i.log("cannot read all copies of the offsets, so restored offsets may go unnoticed", err,
+			"topic", c.partition.Topic)
+	}
+	if err := i.compareOffsetsWithCopies(ctx); err != nil {
+		return err
+	}
+	c.checkedMember = member
+	return nil
+}
+
+// readOffsetCopies updates offsetCopies.lastRead. The copies are valid, but may be outdated, after an error.
+func (i *Instance) readOffsetCopies(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, copiesReadTimeout)
+	defer cancel()
+	p := i.offsetCopies.partition
+	bounds, err := i.fetchBounds(ctx, []moldau.TopicPartition{p})
+	if err != nil {
+		return err
+	}
+	at := cluster.At(p, bounds[p].LogStart)
+	for at.Offset < bounds[p].LastStable {
+		var batches []record.Batch
+		batches, at, err = i.fetchBatches(ctx, at, false /* uncommitted */)
+		if err != nil {
+			return err
+		}
+		if err := i.offsetCopies.add(batches); err != nil {
+			return err
+		}
+	}
+	// The open transaction of a failed instance may precede committed copies.
+	batches, err := i.fetchPastOpenTransactions(ctx, at, bounds[p].HighWatermark)
+	if err != nil {
+		return err
+	}
+	return i.offsetCopies.add(batches)
+}
+
+// fetchPastOpenTransactions returns the batches from a position on that were committed before the offset end.
+func (i *Instance) fetchPastOpenTransactions(
+	ctx context.Context, from cluster.Position, end moldau.Offset,
+) ([]record.Batch, error) {
+	var all []record.Batch
+	for at := from; at.Offset < end; {
+		batches, next, err := i.fetchBatches(ctx, at, true /* uncommitted */)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, batches...)
+		at = next
+	}
+	var markers markerIndex
+	if err := markers.add(from.Offset, all); err != nil {
+		return nil, err
+	}
+	isSkipped := func(b record.Batch) bool { return b.IsControl() || markers.outcomeOf(b) != outcomeCommitted }
+	return slices.DeleteFunc(all, isSkipped), nil
+}
+
+func (c *offsetCopies) add(batches []record.Batch) error {
+	var codecs record.Codecs
+	for _, b := range batches {
+		for r, err := range b.Records(&codecs) {
+			if err != nil {
+				return err
+			}
+			c.lastRead.Store(string(r.Key), decodeOffsetCopy(r.Value))
+		}
+	}
+	return nil
+}
+
+// compareOffsetsWithCopies must follow the read of the copies, because other instances may be committing.
+func (i *Instance) compareOffsetsWithCopies(ctx context.Context) error {
+	offsets, err := i.fetchAllOffsets(ctx)
+	if err != nil {
+		return err
+	}
+	topics := i.topicsFeedingState()
+	var warning error
+	for _, o := range decodeOffsets(offsets) {
+		if topics[o.Topic] == 0 || !i.offsetCopies.contradicts(o) {
+			continue
+		}
+		// A transaction can complete in the topic before it does in the group. Each offset gets its
+		// own request, because a busy group always has some offset that is not stable.
+		var stable []cluster.Offset
+		err := i.retry(ctx, func() (err error) {
+			stable, err = i.cluster.Offsets(ctx, i.config.Application, []moldau.TopicPartition{o.TopicPartition})
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		confirmed := decodeOffsets(stable)
+		if !slices.ContainsFunc(confirmed, i.offsetCopies.contradicts) {
+			continue
+		}
+		last := i.offsetCopies.find(o.TopicPartition)
+		evidence := fmt.Sprintf("offset %d of %v was committed last, but the group has %d", last.offset,
+			o.TopicPartition, confirmed[0].Offset)
+		if last.provesRestoreOf(confirmed[0]) {
+			return store.Mismatch(i.config.Application, "the state does not match the input position: older offsets "+
+				"were restored, so input would be processed twice or skipped (%s)", evidence)
+		}
+		warning = errors.New(evidence)
+	}
+	if warning != nil {
+		i.log("older offsets may have been restored, so stores may count records twice", warning)
+	}
+	return nil
+}
+
+// contradicts reports whether a task has committed o, and its copy is of a later commit.
+func (c *offsetCopies) contradicts(o committedOffset) bool {
+	if o.entries.get(offsetEntry) != moldau.Timestamp(o.Offset) { // it is accepted, or checkOffsets handles it
+		return false
+	}
+	last := c.find(o.TopicPartition)
+	generation, hasGeneration := o.entries[copyGenerationEntry()]
+	if !hasGeneration {
+		return last.offset > o.Offset
+	}
+	return last.isAheadOf(generation, o.Offset)
+}
+
+// provesRestoreOf reports whether nothing but a restore explains that c contradicts o.
+func (c offsetCopy) provesRestoreOf(o committedOffset) bool {
+	// An earlier version writes no copies, so it may have continued from offsets that were accepted.
+	_, hasGeneration := o.entries[copyGenerationEntry()]
+	// Without transactions, a mirror may have taken the offset before a commit and the copy after it.
+	isAfterFailover := c.topicID != 0 && c.topicID != o.entries[topicIDEntry]
+	return hasGeneration && !isAfterFailover
+}
