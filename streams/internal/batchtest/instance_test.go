@@ -39,6 +39,8 @@ type instance struct {
 	beforeEndTransaction func()
 	// fetchesOneBatch limits uncommitted fetches to one batch for each partition.
 	fetchesOneBatch bool
+	// seesOnlyOwnGroup denies it the permission to describe other groups.
+	seesOnlyOwnGroup bool
 
 	cutOff       atomic.Bool  // requests for the offsets fail
 	slowDetour   atomic.Bool  // fetches return nothing for detours
@@ -98,7 +100,17 @@ func (i *instance) AllOffsets(ctx context.Context, group string) ([]cluster.Offs
 	if i.beforeAllOffsets != nil {
 		i.beforeAllOffsets(group)
 	}
+	if i.seesOnlyOwnGroup && group != i.config.Application {
+		return nil, cluster.ErrorFor(errcode.GroupAuthorizationFailed, "fetch offsets")
+	}
 	return i.Cluster.AllOffsets(ctx, group)
+}
+
+func (i *instance) Groups(ctx context.Context) ([]string, error) {
+	if i.seesOnlyOwnGroup {
+		return []string{i.config.Application}, nil
+	}
+	return i.Cluster.Groups(ctx)
 }
 
 func (i *instance) Topics(ctx context.Context) ([]string, error) {

@@ -13,10 +13,11 @@ import (
 //   - The next owner does not know their names. It holds the partition's time until that many further
 //     applications have written.
 //
-// Writers of dead letters get the room that is left, and are not counted if there is none.
+// Writers of dead letters get the room that is left, and are not counted if there is none. Idle writers come
+// last. If they do not fit, the number is committed even if it is 0, so that no poll waits for their entries.
 
 // minProducerBytes is the room that every partition of an input topic has for those entries. It suffices
-// for three applications whose IDs are as long as a topic name, and a few small entries.
+// for three applications whose IDs have up to 240 bytes, and a few small entries.
 const minProducerBytes = 882
 
 // maxWriterNameBytes limits the name in a watermark header, so that its entry fits in minProducerBytes.
@@ -43,7 +44,7 @@ func (t *Task) logLongWriterName(p *inputPartition, name string) {
 func (t *Task) fitProducerEntries(p *inputPartition) {
 	room := minProducerBytes + t.budget.spareBytes()
 	room -= entryBytes(producerEntryPrefix + ordinaryProducers)
-	room -= entryBytes(omittedWritersEntry) + entryBytes(endedAtEntry)
+	room -= entryBytes(omittedWritersEntry) + entryBytes(endedAtEntry) + entryBytes(silentSinceEntry)
 	slowestFirst := slices.SortedStableFunc(slices.Values(p.clock.producers), compareProducerTimes)
 	fit := func(producer *producerTime) {
 		size := entryBytes(producerEntryPrefix + producer.name)
@@ -53,7 +54,7 @@ func (t *Task) fitProducerEntries(p *inputPartition) {
 		}
 	}
 	for _, producer := range slowestFirst {
-		if producer.name != ordinaryProducers && !producer.writesDeadLetters() {
+		if producer.isSink() {
 			fit(producer)
 		}
 	}
@@ -62,6 +63,9 @@ func (t *Task) fitProducerEntries(p *inputPartition) {
 			fit(producer)
 		}
 	}
+	room -= entryBytes(appendTimeEntry) + entryBytes(jumpStartEntry) + entryBytes(jumpRecordsEntry)
+	idleBytes := len(p.clock.idleWriters) * entryBytes(idleWriterEntry(""))
+	p.clock.omitsIdleWriters = idleBytes > max(room, 0)
 	omitted := p.clock.omittedWriters()
 	if omitted == 0 || p.clock.loggedOmitted {
 		return

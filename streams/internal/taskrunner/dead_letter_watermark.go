@@ -116,8 +116,7 @@ func (t *Task) followDeadLetterWriter(in *Input, name string, watermark moldau.T
 	reached := in.times().confirmed
 	in.clock.current = in.producer(ordinaryProducers, now)
 	isOwn := name == deadLetterWriterName(t.worker.instance.config.Application) // it would wait for itself
-	isInOrder := in.clock.hasAppendTime && !in.source.Flow.ExtractsTimestamps
-	if isOwn || isInOrder {
+	if isOwn || in.readsAppendTime() {
 		return
 	}
 	writer := in.clock.findProducer(name)
@@ -125,7 +124,7 @@ func (t *Task) followDeadLetterWriter(in *Input, name string, watermark moldau.T
 		in.producer(name, now).confirmed = max(watermark, reached)
 	} else if watermark > writer.confirmed {
 		writer.confirmed = watermark
-		writer.heardAt = now
+		writer.hear(now)
 	}
 }
 

@@ -27,6 +27,7 @@ func (s *progressSnapshot) markIdlePartitions(previous *progressSnapshot, config
 				before = previous.partitions[id]
 			}
 			p := s.partitions[id]
+			p.lacksWriters = s.lacksWriters(p, source.Flow)
 			s.measureQuietTime(&p, before)
 			timedOut := p.hasCaughtUp(before) && p.quiet >= config.IdleTimeout
 			// A bounded run stops at the end of the input that existed when it started. Unless it
@@ -53,7 +54,7 @@ func (s *progressSnapshot) markIdlePartitions(previous *progressSnapshot, config
 // so p still holds the other partitions at that watermark, the limit, for lack of a better
 // estimate. The limit is maxTimestamp if there is none.
 func (s *progressSnapshot) awaitsUpstream(p partitionProgress, source *Flow) (isAwaited bool, limit moldau.Timestamp) {
-	if p.entries.hasOmittedWriters() { // they are not polled
+	if p.lacksWriters || p.entries.hasOmittedWriters() { // its entries do not name them all
 		return true, maxTimestamp
 	}
 	limit = maxTimestamp

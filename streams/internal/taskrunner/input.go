@@ -32,6 +32,7 @@ type inputPartition struct {
 	watermark         moldau.Timestamp    // the lowest timestamp that is still expected
 	lanesChanged      bool                // watermark must be derived again from those of the lanes
 	clock             sourceClock         // yields the watermark; only for an input topic
+	awaitedEnd        *progressSnapshot   // an earlier poll, whose end offset the task has yet to reach
 	saved             savedLanes          // the lanes' positions, if they are too many for the offset metadata
 	copied            inputCopy           // the copy of the committed offset in a topic
 

@@ -230,6 +230,7 @@ func (t *Task) chooseMetadataEntries() (err error) {
 	t.addGlobalTopicEntries()
 	t.fitTopicEntries()
 	t.fitCommitEntry()
+	t.addOutputEntries()
 	t.fitWatermarkEntries()
 	for _, name := range unused {
 		if !t.budget.reserveOptional(name) {

@@ -135,15 +135,8 @@ func (t *Task) stripWatermarkHeader(in *Input) {
 	if i := t.worker.instance; sink.application == i.config.Application && i.plan.feedsItself(in.source.Flow) {
 		return // the watermark would wait for itself
 	}
-	if in.clock.hasAppendTime && !in.source.Flow.ExtractsTimestamps {
-		// The broker has replaced the timestamps, and its own are in order. The sink may be known from
-		// before the topic had that setting.
-		isSink := func(p *producerTime) bool { return p.name == sink.String() }
-		in.clock.producers = slices.DeleteFunc(in.clock.producers, isSink)
+	if in.readsAppendTime() {
 		return
-	}
-	if in.clock.unknownWriters > 0 && in.clock.findProducer(sink.String()) == nil {
-		in.clock.unknownWriters--
 	}
 	// The partition keeps a separate event time for each upstream sink that writes it.
 	upstream := in.upstreamProducer(sink, t.worker.now)
@@ -183,7 +176,7 @@ func (t *Task) followUpstreamSinks(p *inputPartition, s *progressSnapshot) {
 	for _, upstream := range p.clock.producers {
 		if progress, ok := s.upstream[upstream.name]; ok && progress.watermark > upstream.confirmed {
 			upstream.confirmed = progress.watermark
-			upstream.heardAt = t.worker.now
+			upstream.hear(t.worker.now)
 			t.commitNeeded = true
 		}
 	}

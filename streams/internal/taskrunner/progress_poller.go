@@ -50,6 +50,7 @@ type progressPoller struct {
 	countedAt   time.Time        // when counts was last requested
 	logStartsAt time.Time        // when the log start offsets were last fetched
 	discovery   patternDiscovery
+	search      writerSearch
 	// A task merges its inputs by timestamp, so a record waits while another input may still
 	// deliver an earlier one. A cut limits that wait. It is the input that existed at one moment,
 	// and its records do not wait for those that were appended later. A busy partition is never
@@ -176,6 +177,7 @@ func (pp *progressPoller) poll(ctx context.Context, now func() time.Time) error 
 	if previous == nil { // the first poll decides which bounded run the instance joins
 		pp.instance.warnIfResumedRunOmitsInput(snapshot)
 	}
+	pp.instance.logNewWriters(previous, snapshot)
 	if previous == nil || !snapshot.hasSameProgress(previous) {
 		pp.changedAt = snapshot.at
 	}
@@ -243,7 +245,9 @@ func (pp *progressPoller) fetchSnapshot(ctx context.Context, now time.Time) (*pr
 	}
 	// Later timestamps lie in the future, and are not trusted as a sign of progress.
 	futureThreshold := pp.instance.config.futureThreshold(moldau.Timestamp(now.UnixMilli()))
-	upstream := pp.fetchUpstreamProgress(ctx, offsets, futureThreshold) // of the applications that write our input
+	pp.searchWriters(ctx, now, offsets)
+	writers := pp.collectWriters(sources, offsets)
+	upstream := pp.fetchUpstreamProgress(ctx, offsets, writers, futureThreshold)
 	previous := pp.latest.Load()
 	if now.Sub(pp.logStartsAt) >= logStartInterval {
 		previous = nil // fetch the log start offsets too
@@ -258,6 +262,7 @@ func (pp *progressPoller) fetchSnapshot(ctx context.Context, now time.Time) (*pr
 	snapshot := newProgressSnapshot(now, sources, offsets, bounds)
 	snapshot.futureThreshold = futureThreshold
 	snapshot.upstream = upstream
+	snapshot.writers = writers
 	snapshot.topologyVersion = version
 	if i.config.Bounded {
 		err = snapshot.chooseRun(pp.latest.Load(), offsets, &i.config)

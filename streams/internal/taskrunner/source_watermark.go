@@ -3,6 +3,7 @@ package taskrunner
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"time"
@@ -25,7 +26,8 @@ import (
 //
 // A partition does not wait for step 3 if it is alone in its group, or if it has a large backlog,
 // for which the task would otherwise have to keep all windows open. Nor does it with
-// Config.ArrivalOrder, where no input waits for another.
+// Config.ArrivalOrder, where no input waits for another. The output of another application always
+// waits, because only a poll reveals all writers of its topic (topic_writers.go).
 //
 // A snapshot (progressSnapshot) is one poll of the committed offsets and end offsets of all
 // partitions. A bounded run stops at the end of the input that existed when it started. A timestamp
@@ -42,6 +44,10 @@ type sourceClock struct {
 	config    *Config
 	producers []*producerTime
 	current   *producerTime // that the records of the current batch advance; nil until it is known
+	// idleWriters has the watermarks at which upstream applications were removed from producers, by the
+	// names of their entries.
+	idleWriters      entries
+	omitsIdleWriters bool // the next commit has no room for them
 	// unknownWriters counts the upstream applications that the restored commit had no room for, and
 	// that have not written since. The time stays at heldAt while there are any.
 	unknownWriters int
@@ -104,14 +110,21 @@ func (p *inputPartition) producer(name string, now moldau.Timestamp) *producerTi
 			confirmedAt: now,
 			lastAt:      now,
 		}
+		if name != ordinaryProducers {
+			found.confirmed = p.clock.idleWriters.get(idleWriterEntry(name))
+			delete(p.clock.idleWriters, idleWriterEntry(name))
+		}
 		p.clock.producers = append(p.clock.producers, found)
 	}
-	found.heardAt = now
+	found.hear(now)
 	return found
 }
 
 // upstreamProducer is like producer for the output of another application.
 func (p *inputPartition) upstreamProducer(sink upstreamSink, now moldau.Timestamp) *producerTime {
+	if p.clock.unknownWriters > 0 && p.clock.findProducer(sink.String()) == nil {
+		p.clock.unknownWriters--
+	}
 	upstream := p.producer(sink.String(), now)
 	if sink.mayChangeTimestampsFor(p.source.Flow) {
 		// An upstream processor or this source may set timestamps behind the upstream watermark.
@@ -214,17 +227,19 @@ func (t *Task) advanceSource(in *Input) {
 	if in.clock.mayLackTopics { // only the watermark of the source can wait for such a topic
 		return
 	}
+	mayRunAhead := in.clock.alone || in.clock.backlog || config.ArrivalOrder
 	if in.clock.alone && config.IdleTimeout == 0 { // the input is idle after each record
 		times := in.times()
 		reached := plausibleTime(times.confirmed, times.latest, config.futureThreshold(t.worker.now))
 		in.watermark = max(in.watermark, reached)
-	} else if in.clock.alone || in.clock.backlog || config.ArrivalOrder {
+	} else if mayRunAhead && in.clock.hasOnlyOrdinaryProducers() {
 		in.watermark = max(in.watermark, in.times().confirmed)
 	}
 }
 
-// followSource raises the watermark of a partition of an input topic to that of its source.
-func (t *Task) followSource(p *inputPartition, s *progressSnapshot) {
+// followSource raises the watermark of a partition of an input topic to that of its source. caughtUp is
+// the result of caughtUpWith.
+func (t *Task) followSource(p *inputPartition, s, caughtUp *progressSnapshot) {
 	progress, ok := s.partitions[p.queue.TopicPartition]
 	if !ok { // the partition is newer than the snapshot
 		return
@@ -240,6 +255,7 @@ func (t *Task) followSource(p *inputPartition, s *progressSnapshot) {
 	if group.wallClockAdvance > 0 && isStillIdle {
 		p.clock.advancedTo = s.sourceWatermarks[p.source.Flow].watermark
 	}
+	t.addMissingWriters(p, s)
 	// A producer is known to be quiet once the task has read all that is readable.
 	if p.position >= progress.LastStable {
 		t.forgetStalledDeadLetterWriters(p, s)
@@ -248,39 +264,9 @@ func (t *Task) followSource(p *inputPartition, s *progressSnapshot) {
 	// The watermark that an upstream application has committed holds only after all its earlier
 	// records. An open transaction of another producer may keep some of them beyond the last stable
 	// offset.
-	if p.position >= progress.HighWatermark {
-		t.followUpstreamSinks(p, s)
+	if caughtUp != nil && !t.awaitsFirstRecord(p) {
+		t.followUpstreamSinks(p, caughtUp)
 	}
-}
-
-// forgetQuietProducers removes the producers that have been quiet for the idle timeout while another
-// one has written to the partition. It keeps upstream applications that may have more to write.
-func (t *Task) forgetQuietProducers(p *inputPartition, s *progressSnapshot) {
-	// A forgotten application that returns would be mistaken for one of the unknown ones.
-	if len(p.clock.producers) < 2 || p.clock.unknownWriters > 0 {
-		return
-	}
-	var newest moldau.Timestamp
-	for _, producer := range p.clock.producers {
-		newest = max(newest, producer.heardAt)
-	}
-	// Silence counts only while this instance could see all partitions.
-	noOutageSince := moldau.Timestamp(s.noOutageSince.UnixMilli())
-	// The time of the ordinary producers also tracks the records whose timestamps may have changed.
-	mayChangeTimestamps := func(producer *producerTime) bool { return producer.mayChangeTimestamps }
-	needsOrdinaryTime := slices.ContainsFunc(p.clock.producers, mayChangeTimestamps)
-	p.clock.producers = slices.DeleteFunc(p.clock.producers, func(producer *producerTime) bool {
-		quiet := saturate.Millis(newest - max(producer.heardAt, noOutageSince))
-		upstream, isPolled := s.upstream[producer.name]
-		mayHaveOutput := producer.name != ordinaryProducers && (!isPolled || upstream.pending)
-		isActive := producer == p.clock.current || mayHaveOutput
-		isNeeded := needsOrdinaryTime && producer.name == ordinaryProducers
-		if isActive || isNeeded || quiet <= t.worker.instance.config.IdleTimeout {
-			return false
-		}
-		t.commitNeeded = true
-		return true
-	})
 }
 
 // The entries in the offset metadata of a partition of an input topic. They hold its
@@ -294,6 +280,7 @@ const (
 	activeAtEntry       = partitionEntryPrefix + "a"
 	endedAtEntry        = partitionEntryPrefix + "x" // only while it is after the partition time
 	emptySinceEntry     = partitionEntryPrefix + "q"
+	silentSinceEntry    = partitionEntryPrefix + "h" // only in a bounded run
 	advancedToEntry     = partitionEntryPrefix + "w"
 	producerEntryPrefix = partitionEntryPrefix + "@" // followed by the producer's name
 	omittedWritersEntry = partitionEntryPrefix + "o" // the number of upstream applications without an entry
@@ -304,14 +291,21 @@ func (p *inputPartition) addClockEntries(to entries) {
 	// Only a bounded run has a number.
 	if p.run.number != 0 {
 		to[activeAtEntry] = p.clock.activeAt
+		to.setIfKnown(silentSinceEntry, p.clock.silentSince())
 	}
 	to.setIfKnown(emptySinceEntry, p.clock.emptySince)
 	to.setIfKnown(advancedToEntry, p.clock.advancedTo)
 	if p.clock.endedAt > p.time {
 		to[endedAtEntry] = p.clock.endedAt
 	}
-	if omitted := p.clock.omittedWriters(); omitted > 0 {
+	if omitted := p.clock.omittedWriters(); omitted > 0 || p.clock.omitsIdleWriters {
 		to[omittedWritersEntry] = moldau.Timestamp(omitted)
+	}
+	if !p.clock.omitsIdleWriters {
+		maps.Copy(to, p.clock.idleWriters)
+	}
+	if p.readsAppendTime() {
+		to[appendTimeEntry] = 0 // only its presence counts
 	}
 	if len(p.clock.producers) == 0 && p.time == moldau.NoTimestamp {
 		return
@@ -353,6 +347,11 @@ func (t *Task) restoreClock(p *inputPartition, from entries) {
 	// Only a repartition topic has a Sink.
 	isInputOfGroup := func(f *Flow) bool { return f.Sink == nil && f.Group == p.source.Flow.Group }
 	p.clock.alone = t.worker.instance.countPartitionsOf(isInputOfGroup) == 1
+	_, p.clock.hasAppendTime = from[appendTimeEntry]
+	p.clock.idleWriters = make(entries)
+	for hash, at := range from.withPrefix(idleWriterEntryPrefix) {
+		p.clock.idleWriters[idleWriterEntryPrefix+hash] = at
+	}
 	for name, at := range from.withPrefix(producerEntryPrefix) {
 		if sink, ok := parseUpstreamSink(name); ok {
 			p.upstreamProducer(sink, now).confirmed = at
@@ -360,6 +359,14 @@ func (t *Task) restoreClock(p *inputPartition, from entries) {
 			p.producer(name, now).confirmed = at
 		} else {
 			p.producer(ordinaryProducers, now).confirmed = at
+		}
+	}
+	for _, producer := range p.clock.producers {
+		producer.isRestored = true
+	}
+	if since, isSilent := from[silentSinceEntry]; isSilent && p.clock.config.Bounded {
+		for _, producer := range p.clock.slowestProducers() {
+			producer.heardAt = since
 		}
 	}
 	times := committedTimes(from, p.time)
@@ -380,6 +387,9 @@ func (t *Task) restoreClock(p *inputPartition, from entries) {
 		ordinary.confirmedAt = seenAt
 		ordinary.lastAt = seenAt
 		ordinary.run = jumpRun{start: from.get(jumpStartEntry), records: int64(from[jumpRecordsEntry])}
+	}
+	if s := t.worker.instance.poller.latest.Load(); s != nil {
+		t.addMissingWriters(p, s)
 	}
 }
 
@@ -427,6 +437,9 @@ type groupProgress struct {
 // eventTime returns the time of a partition of an input topic, without and with a jump by its last
 // record.
 func (p partitionProgress) eventTime(futureThreshold moldau.Timestamp) (at, jump moldau.Timestamp) {
+	if p.lacksWriters {
+		return moldau.NoTimestamp, moldau.NoTimestamp
+	}
 	times := committedTimes(p.entries, p.time)
 	if p.offset < p.LastStable { // the unread records will confirm the last one or not
 		return times.confirmed, times.confirmed

@@ -21,7 +21,8 @@ type upstreamProgress struct {
 	watermark moldau.Timestamp // NoTimestamp if it is unavailable; record headers carry it too
 	// pending is set unless the application is known to have nothing left to write. Its silence then
 	// is no idle time, because it may be down, restoring, or holding records in open windows.
-	pending bool
+	pending  bool
+	isDenied bool // this application may not describe its group
 	// advancedAt is the time of the last poll that found a higher watermark than the one before it.
 	advancedAt time.Time
 
@@ -71,20 +72,38 @@ type upstreamPoll struct {
 type upstreamOffsets struct {
 	current    []committedOffset // without those that earlier versions of its topology have left
 	isComplete bool              // all tasks of the current version have committed
+	isEmpty    bool              // the group has no offsets at all
 	err        error
 }
 
-// fetchUpstreamProgress returns the progress of the upstream sinks that the given offsets name.
+// fetchUpstreamProgress returns the progress of the upstream sinks that the given offsets or writers name.
 func (pp *progressPoller) fetchUpstreamProgress(ctx context.Context, own []committedOffset,
-	futureThreshold moldau.Timestamp) map[string]upstreamProgress {
+	writers map[string]topicWriters, futureThreshold moldau.Timestamp) map[string]upstreamProgress {
 	poll := upstreamPoll{
 		progressPoller:  pp,
 		futureThreshold: futureThreshold,
 		sinks:           make(map[string]upstreamProgress),
 		offsets:         make(map[string]upstreamOffsets),
 	}
-	poll.fetchOffsets(ctx, writingApplications(own))
-	poll.followWriters(ctx, own, true /* isDirect */)
+	unread := make(entries) // for the writers that no offset names, whose watermarks no task is behind
+	for _, ofTopic := range writers {
+		for _, sink := range ofTopic.sinks {
+			unread[producerEntryPrefix+sink.String()] = maxTimestamp
+		}
+	}
+	all := slices.Concat(own, []committedOffset{{entries: unread}})
+	poll.fetchOffsets(ctx, writingApplications(all))
+	poll.followWriters(ctx, all, true /* isDirect */)
+	// The writer had committed the watermark of a header before any task read it. It therefore holds
+	// for all partitions, like one that was polled.
+	for _, o := range own {
+		for name, reached := range o.entries.withPrefix(producerEntryPrefix) {
+			if progress, isSink := poll.sinks[name]; isSink {
+				progress.watermark = max(progress.watermark, reached)
+				poll.sinks[name] = progress
+			}
+		}
+	}
 	return poll.sinks
 }
 
@@ -131,7 +150,8 @@ func (u *upstreamPoll) progressOf(
 ) upstreamProgress {
 	offsets := u.offsetsOf(ctx, sink.application)
 	if !offsets.isComplete {
-		return upstreamProgress{watermark: moldau.NoTimestamp, pending: true}
+		isDenied := isPermanentError(ctx, offsets.err)
+		return upstreamProgress{watermark: moldau.NoTimestamp, pending: true, isDenied: isDenied}
 	}
 	watermark := sink.watermarkIn(offsets.current)
 	inputs := sink.inputsIn(offsets.current)
@@ -169,26 +189,33 @@ func (u *upstreamPoll) offsetsOf(ctx context.Context, application string) upstre
 	return u.offsets[application]
 }
 
-// fetchOffsets adds the applications to u.offsets. The requests are concurrent and share a deadline,
-// because a poll that exceeds maxObservationGap keeps all partitions from becoming idle.
-func (u *upstreamPoll) fetchOffsets(ctx context.Context, applications []string) {
-	limited, cancel := context.WithTimeout(ctx, upstreamTimeout)
-	defer cancel()
-	results := make([]upstreamOffsets, len(applications))
+// fetchGroups returns the offsets of each group. The requests are concurrent.
+func (pp *progressPoller) fetchGroups(ctx context.Context, groups []string) []upstreamOffsets {
+	results := make([]upstreamOffsets, len(groups))
 	slots := make(chan struct{}, maxUpstreamRequests)
 	var requests sync.WaitGroup
-	for n, application := range applications {
+	for n, group := range groups {
 		slots <- struct{}{}
 		requests.Go(func() {
 			defer func() { <-slots }()
-			all, err := u.instance.cluster.AllOffsets(limited, application)
+			all, err := pp.instance.cluster.AllOffsets(ctx, group)
 			results[n].err = err
 			if err == nil {
+				results[n].isEmpty = len(all) == 0
 				results[n].current, results[n].isComplete = offsetsOfNewestTopology(decodeOffsets(all))
 			}
 		})
 	}
 	requests.Wait()
+	return results
+}
+
+// fetchOffsets adds the applications to u.offsets. The requests share a deadline, because a poll that
+// exceeds maxObservationGap keeps all partitions from becoming idle.
+func (u *upstreamPoll) fetchOffsets(ctx context.Context, applications []string) {
+	limited, cancel := context.WithTimeout(ctx, upstreamTimeout)
+	defer cancel()
+	results := u.fetchGroups(limited, applications)
 	for n, application := range applications {
 		u.offsets[application] = results[n]
 		if err := results[n].err; isPermanentError(ctx, err) && !u.loggedUpstream {

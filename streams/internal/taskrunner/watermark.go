@@ -232,7 +232,7 @@ func (t *Task) advanceTime() error {
 		if p.source.Internal {
 			t.followWriters(p, latest)
 		} else {
-			t.followSource(p, latest)
+			t.followSource(p, latest, p.caughtUpWith(latest))
 		}
 	}
 	if err := t.advanceClocks(latest); err != nil {
@@ -242,6 +242,29 @@ func (t *Task) advanceTime() error {
 	t.advanceDeadLetterWatermark(latest)
 	t.reportWatermarks(latest)
 	return t.finishRun(latest) // closes the windows if a run has reached the end of the input
+}
+
+// caughtUpWith returns a snapshot up to whose end offset the task has processed p, or nil. That is latest
+// or an earlier one, because a task may never reach the newest end of a busy partition.
+func (p *inputPartition) caughtUpWith(latest *progressSnapshot) *progressSnapshot {
+	endIn := func(s *progressSnapshot) moldau.Offset {
+		if progress, ok := s.partitions[p.queue.TopicPartition]; ok {
+			return progress.HighWatermark
+		}
+		return maxOffset
+	}
+	earlier := p.awaitedEnd
+	switch {
+	case p.position >= endIn(latest):
+		p.awaitedEnd = nil
+		return latest
+	case earlier == nil || endIn(earlier) > endIn(latest): // that end was unknown, or has been truncated
+		p.awaitedEnd = latest
+	case p.position >= endIn(earlier):
+		p.awaitedEnd = latest
+		return earlier
+	}
+	return nil
 }
 
 // followWriters gives the lanes of a repartition partition the watermarks that their writers have

@@ -1,0 +1,231 @@
+package batchtest
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+)
+
+// routePlan copies the words of a topic to the topic in: "a" to partition 0, and "b" to partition 1. It
+// drops all others.
+func routePlan(t *testing.T, from string) *taskrunner.Plan {
+	b := streams.NewBuilder()
+	kept := textSource(b, from).Filter(func(_, word string) bool { return word == "a" || word == "b" })
+	kept.To("in").WithPartitioner(func(word string, _ int) int { return int(word[0] - 'a') })
+	return build(t, b).Plan()
+}
+
+// startWriter starts an application with routePlan, which reads a new topic with its own name.
+func (r textRun) startWriter(name string) textRun {
+	r.createTopic(name, 1)
+	return r.startApplication(name, 1, routePlan(r.t, name))
+}
+
+// putRange writes a word for each minute from first to last.
+func (r textRun) putRange(topic string, first, last int, word string) {
+	for m := first; m <= last; m++ {
+		r.put(topic, 0, minute(m), word)
+	}
+}
+
+func (r textRun) denyOtherGroups() {
+	for _, i := range r.instances {
+		i.seesOnlyOwnGroup = true
+	}
+}
+
+func TestSecondUpstreamWriterLaterInTheBacklog(t *testing.T) {
+	t.Parallel()
+	for _, partitions := range []int32{1, 2} {
+		r := newTextRun(t, partitions)
+		early := r.startWriter("early")
+		late := r.startWriter("late")
+		for round := range 3 {
+			r.putRange("early", 500*round, 500*round+499, "a")
+			early.settle()
+		}
+		r.putRange("late", 0, 2, "a")
+		late.settle()
+		r.start(int(partitions), finalCounts(t, byKey).Plan(), textConfig())
+		r.advance(idleTimeout)
+		r.advance(idleTimeout)
+		r.expectCounted(1501) // both writers are idle
+		r.expectAll(1503)
+	}
+}
+
+// The reader knows the slow writer only from a header in the other partition.
+func TestUpstreamWriterOfOnePartitionHoldsAll(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 2)
+	fast := r.startWriter("fast")
+	slow := r.startWriter("slow")
+	r.put("slow", 0, minute(0), "a")
+	slow.settle()
+	for round := range 3 {
+		r.putRange("fast", 500*round, 500*round+499, "b")
+		fast.settle()
+	}
+	r.putRange("slow", 1, 2, "b")
+	slow.settle()
+	r.start(2, finalCounts(t, byKey).Plan(), textConfig())
+	r.denyOtherGroups()
+	r.settle()
+	r.expectAll(1503)
+}
+
+// The writer is down before it has written any partition, or the second one.
+func TestFirstUpstreamRecordAfterTheIdleTimeout(t *testing.T) {
+	t.Parallel()
+	for _, isDenied := range []bool{false, true} {
+		r := newTextRun(t, 1)
+		r.cluster.Grow("in", 2)
+		r.cluster.Grow("other", 2)
+		writer := r.startWriter("writer")
+		b := streams.NewBuilder()
+		writeFinalCounts(byValue(textSource(b, "in").Merge(textSource(b, "other"))))
+		r.start(2, build(t, b).Plan(), textConfig())
+		want := 5 + 20
+		if isDenied {
+			r.denyOtherGroups()
+			r.put("writer", 0, minute(0), "a")
+			want++
+		}
+		writer.settle()
+		r.putRange("writer", 0, 4, "b")
+		for m := range 20 {
+			r.put("other", m%2, minute(m), "c")
+			r.advance(idleTimeout / 3)
+			if m == 10 {
+				r.restartAll()
+			}
+		}
+		writer.settle()
+		r.expectAll(want)
+	}
+}
+
+// The watermark in the headers of one partition is valid for the others too.
+func TestUnwrittenPartitionFollowsUpstreamWithoutPermission(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 2)
+	writer := r.startWriter("writer")
+	r.start(2, finalCounts(t, byKey).Plan(), textConfig())
+	r.denyOtherGroups()
+	for m := range 10 {
+		r.put("writer", 0, minute(m), "a")
+		writer.settle()
+		r.advance(idleTimeout / 2)
+	}
+	r.expectCounted(7)
+}
+
+// An application without input holds nothing back, until it gets some and does not process it.
+func TestIdleUpstreamWriterCountsAgainWhenItHasInput(t *testing.T) {
+	t.Parallel()
+	for _, isBounded := range []bool{false, true} {
+		r := newTextRun(t, 2)
+		busy := r.startWriter("busy")
+		quiet := r.startWriter("quiet")
+		quiet.settle()
+		r.start(2, finalCounts(t, byKey).Plan(), textConfig())
+		runBusy := func(first, last int) {
+			for m := first; m <= last; m++ {
+				r.put("busy", 0, minute(m), "a")
+				busy.advance(idleTimeout)
+				if isBounded {
+					r.elapsed += idleTimeout / 2
+					r.runBounded(true /* keepOpen */)
+				} else {
+					r.advance(idleTimeout / 2)
+				}
+			}
+		}
+		runBusy(0, 9)
+		r.expectCounted(9)
+		r.put("quiet", 0, minute(10), "b")
+		r.restartAll()
+		runBusy(10, 19)
+		quiet.settle()
+		r.expectAll(21)
+	}
+}
+
+func TestRetiredUpstreamWriterHoldsUntilItsGroupIsDeleted(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 2)
+	r.startWriter("retired").settle()
+	r.put("retired", 0, minute(0), "a")
+	r.start(1, finalCounts(t, byKey).Plan(), textConfig())
+	r.settle()
+	r.putRange("in", 0, 9, "a")
+	r.advance(2 * idleTimeout)
+	r.expectCounted(0)
+	r.cluster.ExpireOffsets("retired")
+	r.advance(idleTimeout)
+	r.advance(idleTimeout)
+	r.expectCounted(9)
+}
+
+// The second application could return records to the first, and always has a backlog.
+func TestUpstreamWriterInALoopIsNotAwaitedBeforeItWrites(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	b := streams.NewBuilder()
+	in := textSource(b, "in")
+	in.To("other")
+	writeFinalCounts(byKey(in))
+	r.start(1, build(t, b).Plan(), textConfig())
+	second := r.startApplication("second", 1, routePlan(t, "other"))
+	for m := range 10 {
+		second.settle()
+		r.put("in", 0, minute(m), "c")
+		r.advance(idleTimeout)
+	}
+	r.expectCounted(9)
+}
+
+// The writer's watermark stays behind the broker's timestamps, and one partition has no record.
+func TestUnwrittenPartitionWithAppendTimeIgnoresUpstream(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 2)
+	writer := r.startWriter("writer")
+	writer.settle()
+	r.start(2, finalCounts(t, byKey).Plan(), textConfig())
+	r.settle()
+	for m := range 10 {
+		writer.instances[0].appendTime = minute(100 + m)
+		r.put("writer", 0, minute(m), "a")
+		writer.settle()
+		r.advance(idleTimeout / 2)
+	}
+	r.expectCounted(8)
+}
+
+func TestSearchForUpstreamWritersAmongManyGroups(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	for n := range 2000 {
+		r.cluster.ExpireOffsets(fmt.Sprint("group", n)) // creates the group
+	}
+	r.start(1, finalCounts(t, byKey).Plan(), textConfig())
+	r.instances[0].beforeAllOffsets = func(group string) {
+		if group != application {
+			t.Errorf("a reader of ordinary producers has requested the offsets of %s", group)
+		}
+	}
+	r.advance(idleTimeout)
+
+	r.instances[0].beforeAllOffsets = nil
+	for _, name := range []string{"early", "late"} {
+		writer := r.startWriter(name)
+		for round := range 3 {
+			r.putRange(name, 3*round, 3*round+2, "a")
+			writer.settle()
+		}
+	}
+	r.advance(idleTimeout)
+	r.expectAll(18)
+}
