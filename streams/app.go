@@ -243,9 +243,8 @@ func (a *App) Run(ctx context.Context) error { return a.run(ctx, runUntilCancele
 // run, Run or RunToEnd continue with the newer records. Those that belong to a window that was emitted
 // are late; see CatchUp.
 //
-// The end also reaches the applications that read the output, even if this one has no windows: their
-// watermark moves to the highest time of the input. A later run logs a warning if it gets records
-// before that time, which those applications may drop.
+// The end does not reach the applications that read the output. They get the watermark that CatchUp
+// would have, and the highest time of the input once that has been idle for their Config.IdleTimeout.
 func (a *App) RunToEnd(ctx context.Context) error { return a.run(ctx, runToEnd) }
 
 // CatchUp is like RunToEnd for an input that continues, as in a job that runs every few minutes. It

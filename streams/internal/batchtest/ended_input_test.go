@@ -1,41 +1,137 @@
 package batchtest
 
 import (
-	"fmt"
-	"strings"
 	"testing"
 
-	"github.com/moldau/moldau/streams/internal/logtest"
+	"github.com/moldau/moldau/streams"
 )
 
-// RunToEnd raises the watermark of the lagging partition to the time of the other one.
-func TestRecordsBehindTheWatermarkOfRunToEndAreReported(t *testing.T) {
+// forEachJob starts an application that copies the topic other to the topic in, and one that counts.
+func forEachJob(t *testing.T, test func(t *testing.T, job, reader textRun)) {
 	t.Parallel()
-	for name, tc := range map[string]struct {
-		keepOpen   bool
-		next       int // the minute of the next record of the lagging partition
-		isReported bool
-	}{
-		"RunToEnd":            {next: 6, isReported: true},
-		"CatchUp":             {keepOpen: true, next: 6},
-		"a newer record":      {next: 30},
-		"an unordered record": {next: 4},
+	for name, describe := range map[string]func(textStream) textStream{
+		"direct":        func(s textStream) textStream { return s },
+		"repartitioned": func(s textStream) textStream { return s.Repartition().Repartition() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			var log strings.Builder
-			config := textConfig()
-			config.Logger = logtest.To(func(msg string, err error) { fmt.Fprintln(&log, msg, err) })
 			r := newTextRun(t, 2)
-			r.start(1, copyPlan(t, "in", "out"), config)
-			r.put("in", 0, minute(5), "a")
-			r.put("in", 1, minute(30), "b")
-			r.runBounded(tc.keepOpen)
-			r.runBounded(true /* keepOpen */) // finds no records
-			r.put("in", 0, minute(tc.next), "a")
-			r.runBounded(tc.keepOpen)
-			if isReported := strings.Contains(log.String(), "use App.CatchUp"); isReported != tc.isReported {
-				t.Errorf("the log reports the record: %v", isReported)
-			}
+			b := streams.NewBuilder()
+			describe(textSource(b, "other")).To("in")
+			job := r.startApplication("job", 2, build(t, b).Plan())
+			test(t, job, r.startApplication(application, 1, finalCounts(t, byValue).Plan()))
 		})
 	}
+}
+
+// putLagging writes five minutes of records. Partition 0 is far behind partition 1.
+func (r textRun) putLagging(round int) {
+	for m := 5 * round; m < 5*(round+1); m++ {
+		r.put("other", 0, minute(m), "a")
+		r.put("other", 1, minute(100+m), "d")
+	}
+}
+
+func TestRepeatedUpstreamRunToEndLosesNothing(t *testing.T) {
+	forEachJob(t, func(t *testing.T, job, reader textRun) {
+		for round := range 3 {
+			job.putLagging(round)
+			job.runBounded(false /* keepOpen */)
+			reader.advance(idleTimeout / 2)
+			job.elapsed += idleTimeout / 2
+		}
+		reader.expectCounted(13) // the last record is not confirmed
+		reader.expectAll(30)
+	})
+}
+
+// The reader would have found new records in each partition of the job's input in each of its runs.
+func TestCatchUpAfterUpstreamRunToEndLosesNothing(t *testing.T) {
+	forEachJob(t, func(t *testing.T, job, reader textRun) {
+		for round := range 3 {
+			job.putLagging(round)
+			job.runBounded(false /* keepOpen */)
+			job.elapsed += 10 * idleTimeout
+			reader.elapsed += 10 * idleTimeout
+			reader.runBounded(true /* keepOpen */)
+		}
+		reader.expectCounted(13)
+		for range 3 {
+			reader.elapsed += idleTimeout
+			reader.runBounded(true /* keepOpen */)
+		}
+		reader.expectCounted(29)
+		reader.expectAll(30)
+	})
+}
+
+// The job continues with Run. One instance reads its input long before the other empties the repartition topics.
+func TestUpstreamRunAfterRunToEndLosesNothing(t *testing.T) {
+	forEachJob(t, func(t *testing.T, job, reader textRun) {
+		job.putLagging(0)
+		job.runBounded(false /* keepOpen */)
+		for _, i := range job.instances {
+			i.config.Bounded = false
+		}
+		job.restartAll()
+		for round := 1; round < 30; round++ {
+			job.putLagging(round)
+			job.instances[round%2].runUntilIdle()
+			reader.settle()
+			if round%7 == 0 {
+				job.restartAll()
+			}
+		}
+		job.settle()
+		reader.advance(idleTimeout)
+		reader.expectCounted(148 + 48)
+		reader.expectAll(300)
+	})
+}
+
+// A partition of the job's input is empty, and the job never runs again.
+func TestSingleUpstreamRunToEndClosesWindowsAfterTheIdleTimeout(t *testing.T) {
+	forEachJob(t, func(t *testing.T, job, reader textRun) {
+		job.putRange("other", 0, 9, "a")
+		job.runBounded(false /* keepOpen */)
+		reader.advance(idleTimeout / 2)
+		reader.expectCounted(0)
+		reader.advance(idleTimeout / 2)
+		reader.expectCounted(9)
+	})
+}
+
+func TestChainOfRunsToEnd(t *testing.T) {
+	t.Parallel()
+	for _, rounds := range []int{1, 3} {
+		r := newTextRun(t, 2)
+		r.createTopic("middle", 2)
+		first := r.startApplication("first", 1, copyPlan(t, "other", "middle"))
+		second := r.startApplication("second", 1, copyPlan(t, "middle", "in"))
+		r.start(1, finalCounts(t, byValue).Plan(), textConfig())
+		for round := range rounds {
+			r.putLagging(round)
+			first.runBounded(false /* keepOpen */)
+			second.runBounded(false /* keepOpen */)
+			r.settle()
+		}
+		r.advance(idleTimeout)
+		r.advance(idleTimeout)
+		r.expectCounted(10*rounds - 1)
+	}
+}
+
+func TestDeadLettersOfRepeatedRunsToEnd(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 2)
+	b := streams.NewBuilder()
+	failOnBad(textSource(b, "other"))
+	job := r.startWithDeadLetters("job", 2, b)
+	r.start(1, finalCounts(t, byKey).Plan(), textConfig())
+	for m := range 10 {
+		r.put("other", 0, minute(m), "bad")
+		r.put("other", 1, minute(100+m), "bad")
+		job.runBounded(false /* keepOpen */)
+		r.settle()
+	}
+	r.expectAll(20)
 }

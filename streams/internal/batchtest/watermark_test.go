@@ -363,7 +363,7 @@ func TestFinishedUpstreamApplicationReleasesTheWatermark(t *testing.T) {
 	t.Parallel()
 	first, second := startChain(t)
 	first.runBounded(false)
-	second.settle()
+	second.advance(idleTimeout)
 	second.expectCounted(99)
 }
 

@@ -315,28 +315,8 @@ func (t *Task) finishRun(s *progressSnapshot) error {
 	}
 	for _, p := range finishing {
 		p.run.stage = goal
-		if !keepOpen && !p.source.Internal {
-			p.clock.endedAt = p.watermark
-		}
 	}
 	return nil
-}
-
-var errInputHadEnded = errors.New("RunToEnd declares that the input has ended; for a job that runs repeatedly, " +
-	"use App.CatchUp, and reset the applications that read the output to recover what they have dropped")
-
-// logRecordBehindEnd is called for a record that is behind the watermark of an earlier App.RunToEnd. Even
-// an application without windows has then told its readers to expect no such records.
-func (t *Task) logRecordBehindEnd(in *Input) {
-	reachesOutput := in.dependentSinks != 0
-	isInOrder := in.Time >= in.time // otherwise it could be behind the watermark in any case
-	i := t.worker.instance
-	if !reachesOutput || !isInOrder || !i.recordsBehindEnd.add(t.worker.now) {
-		return
-	}
-	i.log("records are behind the watermark that an earlier RunToEnd has published, so applications that read "+
-		"the output may drop them as late", errInputHadEnded, "topic", in.Topic, "partition", in.Partition,
-		"offset", in.Offset, "timestamp", formatTime(in.Time), "watermark", formatTime(in.clock.endedAt))
 }
 
 // nextFlush returns a function that makes the first operator that may be flushed emit what it

@@ -55,7 +55,7 @@ type deadLetterProgress struct {
 }
 
 // collectDeadLetterProgress sets s.deadLetters, and adds sink to s.sinks.
-func (s *progressSnapshot) collectDeadLetterProgress(sink *Sink) {
+func (s *progressSnapshot) collectDeadLetterProgress(sink *Sink, config *Config) {
 	active := make(map[int]bool)
 	committed := maxTimestamp
 	for _, source := range s.sources {
@@ -88,7 +88,11 @@ func (s *progressSnapshot) collectDeadLetterProgress(sink *Sink) {
 			committed = min(committed, progress.lowest)
 		}
 	}
-	s.sinks[sink] = sinkProgress{lowest: min(committed, s.deadLetters.watermark)}
+	progress := sinkProgress{lowest: min(committed, s.deadLetters.watermark), published: moldau.NoTimestamp}
+	if !config.runsToEnd() { // whose watermarks do not hold for later runs
+		progress.published = progress.lowest
+	}
+	s.sinks[sink] = progress
 }
 
 // advanceDeadLetterWatermark must run after the watermarks of the task's inputs were updated.

@@ -1,6 +1,7 @@
 package taskrunner
 
 import (
+	"iter"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -17,29 +18,47 @@ func (s *progressSnapshot) markIdlePartitions(previous *progressSnapshot, config
 	if previous != nil {
 		s.trackUpstreamAdvances(previous, config)
 	}
-	for _, source := range s.sources {
-		if source.Internal {
-			continue
+	timedOut := make(map[moldau.TopicPartition]bool, len(s.partitions))
+	activeTopics := make(map[string]bool)
+	for id := range s.inputPartitions() {
+		var before partitionProgress
+		if previous != nil {
+			before = previous.partitions[id]
 		}
-		for _, id := range source.partitions {
-			var before partitionProgress
-			if previous != nil {
-				before = previous.partitions[id]
+		p := s.partitions[id]
+		s.measureQuietTime(&p, before)
+		s.partitions[id] = p
+		timedOut[id] = p.hasCaughtUp(before) && p.quiet >= config.IdleTimeout
+		activeTopics[id.Topic] = activeTopics[id.Topic] || !timedOut[id]
+	}
+	s.liftUpstreamLimits(activeTopics, config)
+	for id, source := range s.inputPartitions() {
+		p := s.partitions[id]
+		p.lacksWriters = s.lacksWriters(p, source)
+		isAwaited, limit := s.awaitsUpstream(p, source)
+		p.idle = timedOut[id] && !isAwaited
+		p.upstreamLimit = limit
+		p.upstreamEnd = moldau.NoTimestamp
+		// A bounded run stops at the end of the input that existed when it started. Unless it
+		// must keep the last windows open, it expects no more records from there.
+		if s.isAtRunEnd(p) && !config.KeepOpen {
+			p.idle = true
+			p.upstreamLimit = maxTimestamp
+			p.upstreamEnd = s.upstreamEndOf(p, source)
+		}
+		s.partitions[id] = p
+	}
+}
+
+// inputPartitions yields the partitions of the input topics, with their sources.
+func (s *progressSnapshot) inputPartitions() iter.Seq2[moldau.TopicPartition, *Flow] {
+	return func(yield func(moldau.TopicPartition, *Flow) bool) {
+		for _, source := range s.sources {
+			for _, id := range source.partitions {
+				if !source.Internal && !yield(id, source.Flow) {
+					return
+				}
 			}
-			p := s.partitions[id]
-			p.lacksWriters = s.lacksWriters(p, source.Flow)
-			s.measureQuietTime(&p, before)
-			timedOut := p.hasCaughtUp(before) && p.quiet >= config.IdleTimeout
-			// A bounded run stops at the end of the input that existed when it started. Unless it
-			// must keep the last windows open, it expects no more records from there.
-			hasEnded := s.isAtRunEnd(p) && !config.KeepOpen
-			isAwaited, limit := s.awaitsUpstream(p, source.Flow)
-			p.idle = hasEnded || (timedOut && !isAwaited)
-			p.upstreamLimit = limit
-			if hasEnded {
-				p.upstreamLimit = maxTimestamp
-			}
-			s.partitions[id] = p
 		}
 	}
 }

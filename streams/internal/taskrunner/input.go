@@ -28,6 +28,7 @@ type inputPartition struct {
 	committedProgress inputProgress       // what the last commit told other tasks
 	topologyVersion   topologyVersion     // committed with the position, for downstream applications
 	dependentSinks    moldau.Timestamp    // a metadata value with a bit for each output that depends on it
+	outputLimit       moldau.Timestamp    // on the watermarks of those outputs; see output_limit.go
 	run               runState            // where a run to the end of the input stops
 	watermark         moldau.Timestamp    // the lowest timestamp that is still expected
 	lanesChanged      bool                // watermark must be derived again from those of the lanes

@@ -141,8 +141,6 @@ type Instance struct {
 	shared        sync.Map       // for package streams, such as the stores found with misplaced keys
 	watermarks    watermarkBoard // of the open tasks, for the status and the metrics
 	stats         stats
-	// recordsBehindEnd limits the warnings about records that are behind the watermark of App.RunToEnd.
-	recordsBehindEnd loggedCounter
 
 	mu struct {
 		sync.Mutex

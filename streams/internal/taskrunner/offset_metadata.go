@@ -86,7 +86,8 @@ func maxPartitionBytes(source Source, lanes int) int {
 	//   - Every partition has three: a marker of this version, the topology version, and the sinks
 	//     that depend on it.
 	//   - A repartition partition may have four that locate the positions of its lanes; see
-	//     addLaneEntries. It also has offsetmeta.RepartitionEntry.
+	//     addLaneEntries. It also has offsetmeta.RepartitionEntry. Its outputLimitEntry fits in the
+	//     room that the short varints of a run's number and stage leave.
 	//   - A partition of an input topic has four times for its watermark instead, and two more that
 	//     track its idleness; see addClockEntries.
 	const smallEntries = 7
@@ -231,6 +232,9 @@ func (p *inputPartition) prepareMetadata(ofTask map[string]*moldau.Timestamp, op
 	all[dependentSinksEntry] = p.dependentSinks
 	for name, at := range ofTask {
 		all[name] = *at
+	}
+	if p.outputLimit != maxTimestamp {
+		all[outputLimitEntry] = p.outputLimit
 	}
 	if p.source.Latest {
 		all[initialPartitionsEntry] = moldau.Timestamp(p.initialPartitions)

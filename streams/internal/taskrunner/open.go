@@ -128,6 +128,7 @@ func (t *Task) seek(p *inputPartition, bounds cluster.Bounds) {
 	// topology has left. dependentSinks says which outputs the records of this source can reach.
 	p.topologyVersion = topologyVersionOf(committed)
 	p.dependentSinks = i.plan.dependentSinksOf(p.source.Flow)
+	t.restoreOutputLimit(p, committed)
 	// Commit a "latest" start position at once, because the task's next owner would see a different
 	// log end. An offset that lacks the initial partition count is committed again.
 	lacksCount := committed.get(initialPartitionsEntry) != moldau.Timestamp(p.initialPartitions)

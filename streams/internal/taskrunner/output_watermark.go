@@ -93,10 +93,10 @@ func (w *outputWriter) addTo(buffer *producer.Buffer, r *record.Record) {
 // withHeader returns r with a watermark header. The result is valid until the next call.
 func (w *outputWriter) withHeader(r *record.Record) *record.Record {
 	watermark := moldau.NoTimestamp
-	// lowest is maxTimestamp if the poll has found no input for the sink, as for a pattern without
+	// It is maxTimestamp if the poll has found no input for the sink, as for a pattern without
 	// topics. Sending that would make all later records late.
-	if s := w.latest.Load(); s != nil && s.sinks[w.sink].lowest != maxTimestamp {
-		watermark = s.sinks[w.sink].lowest
+	if s := w.latest.Load(); s != nil && s.sinks[w.sink].published != maxTimestamp {
+		watermark = s.sinks[w.sink].published
 	}
 	w.headers.value = strconv.AppendInt(w.headers.value[:0], int64(watermark), 10)
 	w.headers.value = append(w.headers.value, w.suffix...)

@@ -29,6 +29,7 @@ type progressSnapshot struct {
 	// the same operator or output topic.
 	sourceGroups     map[int]groupProgress
 	sourceWatermarks map[*Flow]inputWatermark    // each source's watermark, or the lowest one upstream
+	openWatermarks   map[*Flow]inputWatermark    // in App.RunToEnd, those that App.CatchUp would have
 	sinks            map[*Sink]sinkProgress      // the watermarks that the writing tasks have committed
 	deadLetters      deadLetterProgress          // zero unless Instance.deadLetterSink is set
 	upstream         map[string]upstreamProgress // of other applications that write our input
@@ -69,6 +70,9 @@ type partitionProgress struct {
 	// upstreamLimit bounds the watermark even while the partition is idle: an application that writes it has
 	// got only that far. It is maxTimestamp if there is no such bound.
 	upstreamLimit moldau.Timestamp
+	// upstreamEnd is the time to which a run of its writers has raised them, if this App.RunToEnd has ended it
+	// too. Otherwise it is NoTimestamp.
+	upstreamEnd moldau.Timestamp
 }
 
 // hasEnd reports whether the partition's leader has responded to the poll. If it has not, the

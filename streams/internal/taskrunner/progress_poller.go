@@ -200,10 +200,13 @@ func (pp *progressPoller) poll(ctx context.Context, now func() time.Time) error 
 	snapshot.noOutageSince = pp.noOutageSince(previous, snapshot, now())
 	snapshot.markIdlePartitions(previous, config)
 	snapshot.deriveWatermarks(config)
+	if config.runsToEnd() {
+		snapshot.deriveOpenWatermarks(previous, *config)
+	}
 	pp.holdWatermarksForNewTopics(ctx, previous, snapshot)
 	snapshot.collectSinkWatermarks(pp.instance.plan)
 	if sink := pp.instance.deadLetterSink; sink != nil {
-		snapshot.collectDeadLetterProgress(sink)
+		snapshot.collectDeadLetterProgress(sink, config)
 	}
 	pp.latest.Store(snapshot)
 	return nil

@@ -66,8 +66,6 @@ type sourceClock struct {
 	mayLackTopics bool
 	// activeAt is the wall-clock time of the last bounded run that found new records.
 	activeAt moldau.Timestamp
-	// endedAt is the watermark to which App.RunToEnd has raised the partition, or NoTimestamp.
-	endedAt moldau.Timestamp
 
 	// The next two are NoTimestamp again when a record is processed.
 
@@ -218,9 +216,6 @@ func (t *Task) advanceSource(in *Input) {
 	config := &t.worker.instance.config
 	in.clock.emptySince = moldau.NoTimestamp
 	in.clock.advancedTo = moldau.NoTimestamp
-	if in.Time < in.clock.endedAt {
-		t.logRecordBehindEnd(in)
-	}
 	if in.movesTime() {
 		in.clock.current.advance(in.ownTime, in.watermark, t.worker.now)
 	}
@@ -270,7 +265,7 @@ func (t *Task) followSource(p *inputPartition, s, caughtUp *progressSnapshot) {
 }
 
 // The entries in the offset metadata of a partition of an input topic. They hold its
-// partitionTimes, its sourceClock and the times of its producers.
+// partitionTimes, its sourceClock and the times of its producers. Earlier versions also used "x".
 const (
 	confirmedTimeEntry  = partitionEntryPrefix + "c"
 	latestTimeEntry     = partitionEntryPrefix + "l"
@@ -278,7 +273,6 @@ const (
 	jumpStartEntry      = partitionEntryPrefix + "js" // the lowest timestamp in a series of unconfirmed jumps
 	jumpRecordsEntry    = partitionEntryPrefix + "jn" // the length of that series
 	activeAtEntry       = partitionEntryPrefix + "a"
-	endedAtEntry        = partitionEntryPrefix + "x" // only while it is after the partition time
 	emptySinceEntry     = partitionEntryPrefix + "q"
 	silentSinceEntry    = partitionEntryPrefix + "h" // only in a bounded run
 	advancedToEntry     = partitionEntryPrefix + "w"
@@ -295,9 +289,6 @@ func (p *inputPartition) addClockEntries(to entries) {
 	}
 	to.setIfKnown(emptySinceEntry, p.clock.emptySince)
 	to.setIfKnown(advancedToEntry, p.clock.advancedTo)
-	if p.clock.endedAt > p.time {
-		to[endedAtEntry] = p.clock.endedAt
-	}
 	if omitted := p.clock.omittedWriters(); omitted > 0 || p.clock.omitsIdleWriters {
 		to[omittedWritersEntry] = moldau.Timestamp(omitted)
 	}
@@ -341,7 +332,6 @@ func (t *Task) restoreClock(p *inputPartition, from entries) {
 	now := t.worker.now
 	p.clock.config = &t.worker.instance.config
 	p.clock.activeAt = from.get(activeAtEntry)
-	p.clock.endedAt = from.get(endedAtEntry)
 	p.clock.emptySince = from.get(emptySinceEntry)
 	p.clock.advancedTo = from.get(advancedToEntry)
 	// Only a repartition topic has a Sink.
@@ -567,6 +557,9 @@ func (s *progressSnapshot) groupProgressOf(partitions []moldau.TopicPartition, c
 	g := groupProgress{inputWatermark: s.watermarkOf(partitions, config), partitions: len(partitions), atRunEnd: true}
 	if g.isIdle() {
 		g.watermark = s.idleJump(partitions, g.watermark, config)
+		for _, id := range partitions {
+			g.watermark = max(g.watermark, s.partitions[id].upstreamEnd)
+		}
 	}
 	limit := s.upstreamLimitOf(partitions)
 	g.inputWatermark = g.atMost(limit)

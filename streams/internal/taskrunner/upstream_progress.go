@@ -19,6 +19,7 @@ import (
 // which writes an input topic of this application.
 type upstreamProgress struct {
 	watermark moldau.Timestamp // NoTimestamp if it is unavailable; record headers carry it too
+	end       upstreamEnd
 	// pending is set unless the application is known to have nothing left to write. Its silence then
 	// is no idle time, because it may be down, restoring, or holding records in open windows.
 	pending  bool
@@ -153,16 +154,17 @@ func (u *upstreamPoll) progressOf(
 		isDenied := isPermanentError(ctx, offsets.err)
 		return upstreamProgress{watermark: moldau.NoTimestamp, pending: true, isDenied: isDenied}
 	}
-	watermark := sink.watermarkIn(offsets.current)
+	committed := sink.watermarkIn(offsets.current)
 	inputs := sink.inputsIn(offsets.current)
-	isAhead := watermark > reached || u.holdsRecordsBack(inputs, watermark)
+	watermark, end := limitUpstreamWatermark(committed, inputs)
+	isAhead := watermark > reached || u.holdsRecordsBack(inputs, committed)
 	// Only a reader whose timestamps may differ from the writer's needs to know more in that case.
 	mayChangeTimestamps := sink.mayBeRetimed || u.instance.plan.extractsTimestamps()
 	if isAhead && !mayChangeTimestamps {
-		return upstreamProgress{watermark: watermark, pending: true}
+		return upstreamProgress{watermark: watermark, end: end, pending: true}
 	}
 	positions, err := u.fetchInputs(ctx, inputs)
-	progress := upstreamProgress{watermark: watermark, inputs: positions}
+	progress := upstreamProgress{watermark: watermark, end: end, inputs: positions}
 	hasBacklog := !positions.hasReachedEndsOf(positions)
 	isUnknown := err != nil && (isDirect || !isPermanentError(ctx, err))
 	progress.pending = isAhead || hasBacklog || isUnknown

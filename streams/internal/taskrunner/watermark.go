@@ -229,11 +229,13 @@ func (t *Task) advanceTime() error {
 			p.topologyVersion = latest.topologyVersion
 			t.commitNeeded = true
 		}
+		caughtUp := p.caughtUpWith(latest)
 		if p.source.Internal {
 			t.followWriters(p, latest)
 		} else {
-			t.followSource(p, latest, p.caughtUpWith(latest))
+			t.followSource(p, latest, caughtUp)
 		}
+		t.advanceOutputLimit(p, latest, caughtUp)
 	}
 	if err := t.advanceClocks(latest); err != nil {
 		return err
@@ -304,6 +306,8 @@ func (t *Task) updateProgress() {
 type sinkProgress struct {
 	byTask []moldau.Timestamp // by the task's partition number
 	lowest moldau.Timestamp
+	// published is the watermark for other applications.
+	published moldau.Timestamp
 }
 
 // collectSinkWatermarks sets s.sinks.
@@ -321,6 +325,7 @@ func (s *progressSnapshot) collectSinkWatermarks(plan *Plan) {
 				progress.byTask[p.Partition] = min(progress.byTask[p.Partition], committed)
 				progress.lowest = min(progress.lowest, committed)
 			}
+			progress.published = s.publishedWatermark(sink, progress.lowest)
 			s.sinks[sink] = progress
 		}
 	}
