@@ -154,7 +154,7 @@ func TestRetriedDeadLettersDoNotHoldTheWatermark(t *testing.T) {
 	}
 }
 
-// The writer of the dead letters always has a backlog, and no reader may wait for that.
+// The writer of the dead letters has a backlog, which must not hold the readers of the repaired records.
 func TestBusyWriterOfDeadLettersHoldsNoReader(t *testing.T) {
 	t.Parallel()
 	r := newTextRun(t, 1)
@@ -262,4 +262,117 @@ func TestDeadLetterAmongOutputDoesNotHoldTheWatermark(t *testing.T) {
 		second.advance(idleTimeout / 2)
 	}
 	second.expectCounted(2 + 8)
+}
+
+// One instance of the writer is down for longer than the idle timeout, while the other writes dead letters.
+func TestOutageOfADeadLetterWriterIsNotIdleTime(t *testing.T) {
+	t.Parallel()
+	for name, describe := range map[string]func(*streams.Builder){
+		"undecodable":   func(b *streams.Builder) { streams.Source(b, "other", serde.String, serde.Int64).To("copy") },
+		"failed":        func(b *streams.Builder) { failOnBad(textSource(b, "other")) },
+		"repartitioned": func(b *streams.Builder) { failOnBad(textSource(b, "other").Repartition()) },
+	} {
+		for _, mode := range []string{"Run", "restarts", "CatchUp", "never started"} {
+			t.Run(name+"/"+mode, func(t *testing.T) {
+				r := newTextRun(t, 2)
+				r.createTopic("copy", 1)
+				b := streams.NewBuilder()
+				describe(b)
+				writer := r.startWithDeadLetters("first", 2, b)
+				if mode != "never started" {
+					writer.settle()
+				}
+				r.start(1, finalCounts(t, byKey).Plan(), textConfig())
+				wait := func() {
+					if mode == "CatchUp" {
+						r.elapsed += idleTimeout
+						r.runBounded(true /* keepOpen */)
+						return
+					}
+					if mode == "restarts" {
+						r.restartAll()
+					}
+					r.advance(2 * idleTimeout)
+				}
+				for m := range 20 {
+					r.put("other", m%2, minute(m), "bad")
+					writer.instances[0].runUntilIdle()
+					wait()
+				}
+				writer.settle()
+				for range 3 {
+					wait()
+				}
+				r.expectCounted(19)
+				r.expectAll(20)
+			})
+		}
+	}
+}
+
+// The reader has found the writer idle before its outage, and has another input.
+func TestOutageOfAnIdleDeadLetterWriterHoldsOtherInputs(t *testing.T) {
+	t.Parallel()
+	for _, liveTopic := range []string{"live", "in"} {
+		r := newTextRun(t, 1)
+		r.createTopic("live", 1)
+		b := streams.NewBuilder()
+		failOnBad(textSource(b, "other"))
+		writer := r.startWithDeadLetters("first", 1, b)
+		b = streams.NewBuilder()
+		writeFinalCounts(byValue(textSource(b, "in").Merge(textSource(b, "live"))))
+		r.start(1, build(t, b).Plan(), textConfig())
+		r.put("other", 0, minute(0), "bad")
+		writer.settle()
+		r.advance(idleTimeout)
+		r.restartAll()
+		for m := 1; m <= 10; m++ {
+			r.put("other", 0, minute(m), "bad")
+			r.put(liveTopic, 0, minute(m), "a")
+			r.advance(idleTimeout)
+		}
+		writer.settle()
+		r.expectAll(21)
+	}
+}
+
+// The writer has a backlog at each poll, and its watermark waits for the application that retries.
+func TestRetriedDeadLettersOfABusyWriterDoNotHoldTheWatermark(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	first, retry := r.startRetryLoop()
+	for m := range 20 {
+		r.put("other", 0, minute(m), "bad")
+		r.put("other", 0, minute(m), "bad")
+		first.advance(idleTimeout / 2)
+		r.put("other", 0, minute(m), "counted")
+		retry.elapsed += idleTimeout / 2
+		retry.settle()
+	}
+	if closed := len(first.read("out")); closed < 14 {
+		t.Errorf("%d windows have closed, want at least 14", closed)
+	}
+}
+
+func TestRetiredDeadLetterWriterReleasesItsReader(t *testing.T) {
+	t.Parallel()
+	for _, isDenied := range []bool{false, true} {
+		r := newTextRun(t, 1)
+		b := streams.NewBuilder()
+		failOnBad(textSource(b, "other"))
+		writer := r.startWithDeadLetters("first", 1, b)
+		r.putRange("other", 0, 9, "bad")
+		writer.settle()
+		r.put("other", 0, minute(10), "bad")
+		r.start(1, finalCounts(t, byKey).Plan(), textConfig())
+		if isDenied {
+			r.denyOtherGroups()
+		} else {
+			r.advance(idleTimeout)
+			r.cluster.ExpireOffsets("first")
+		}
+		r.advance(idleTimeout)
+		r.advance(idleTimeout)
+		r.expectCounted(9)
+	}
 }

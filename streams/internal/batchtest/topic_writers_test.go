@@ -2,7 +2,9 @@ package batchtest
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"testing"
+	"time"
 
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
@@ -228,4 +230,89 @@ func TestSearchForUpstreamWritersAmongManyGroups(t *testing.T) {
 	}
 	r.advance(idleTimeout)
 	r.expectAll(18)
+}
+
+// Writers and readers crash, restart, pause and move their tasks. Each writer's input is in order, and is
+// never idle, because the writers' clocks stand still.
+func TestUpstreamWritersUnderFailures(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+	for seed := range 2 * *scenarioSeeds {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			r := newTextRun(t, 2)
+			r.Rand = rand.New(rand.NewPCG(seed, 0))
+			names := []string{"first", "second", "third"}
+			minutes := make([]int, len(names))
+			var writers []textRun
+			total := 0
+			put := func(n int) {
+				r.put(names[n], 0, minute(minutes[n]), []string{"a", "dropped", "b"}[n])
+				minutes[n] += 1 + n
+				if n != 1 {
+					total++
+				}
+			}
+			for n, name := range names {
+				writers = append(writers, r.startWriter(name))
+				writers[n].settle()
+			}
+			r.start(2, finalCounts(t, byValue).Plan(), textConfig())
+			for range 40 {
+				for _, writer := range writers {
+					if r.IntN(3) == 0 {
+						writer.takeRandomStep()
+					}
+				}
+				for n := range names {
+					for range 1 + r.IntN(3) {
+						put(n)
+					}
+				}
+				r.elapsed += time.Duration(r.IntN(2)) * idleTimeout
+				r.takeRandomStep()
+			}
+			r.put("second", 0, minute(minutes[1]), "b")
+			for _, writer := range writers {
+				writer.settle()
+			}
+			r.advance(idleTimeout)
+			if len(r.read("out")) < 40 {
+				t.Errorf("only %d windows have closed", len(r.read("out")))
+			}
+			r.expectAll(total + 1)
+		})
+	}
+}
+
+// The group of a writer is deleted and its input is recreated, and the writer starts again.
+func TestRecreatedUpstreamApplicationHoldsItsReader(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 2)
+	busy := r.startWriter("busy")
+	r.putRange("busy", 0, 4, "a")
+	busy.settle()
+	old := r.startWriter("reset")
+	r.putRange("reset", 0, 1, "b")
+	old.settle()
+	r.start(2, finalCounts(t, byKey).Plan(), textConfig())
+	r.advance(idleTimeout)
+	old.instances[0].kill()
+	r.cluster.ExpireOffsets("reset")
+	r.cluster.DeleteTopic("reset")
+	r.advance(idleTimeout)
+	r.advance(idleTimeout)
+	r.expectCounted(3 + 2)
+
+	recreated := r.startWriter("reset")
+	recreated.settle()
+	r.putRange("reset", 5, 9, "b")
+	for m := 5; m < 20; m++ {
+		r.put("busy", 0, minute(m), "a")
+		busy.settle()
+		r.advance(idleTimeout)
+	}
+	recreated.settle()
+	r.expectAll(20 + 2 + 5)
 }

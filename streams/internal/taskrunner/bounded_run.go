@@ -224,6 +224,8 @@ func (t *Task) syncRun() {
 		p.run = runState{number: s.run, end: maxOffset}
 		if !p.source.Internal {
 			p.run.end = bounds.LastStable
+			p.clock.runStart = s
+			p.clock.hasFollowedRunStart = false
 			// A run is usually shorter than the idle timeout, so two wall-clock times carry over to
 			// the next runs: since when the partition has had no record, which the next record
 			// resets, and when a run last found any.
@@ -243,6 +245,18 @@ func (t *Task) syncRun() {
 		p.grant = grant{}
 		t.worker.progressed = true
 	}
+}
+
+// followWritersAtRunEnd must run before a commit. The commit that reaches the end of a bounded run then has
+// the watermarks that other applications had at its start, which may be the last that the run sees.
+func (t *Task) followWritersAtRunEnd(p *inputPartition) {
+	s := p.clock.runStart
+	if s == nil || p.clock.hasFollowedRunStart || p.position < s.partitions[p.queue.TopicPartition].HighWatermark {
+		return
+	}
+	p.clock.hasFollowedRunStart = true
+	t.addMissingWriters(p, s)
+	t.followUpstream(p, s)
 }
 
 // isDrained reports whether the partition will deliver no more records in the run.

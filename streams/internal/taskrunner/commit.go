@@ -98,7 +98,7 @@ func (w *Worker) commit() error {
 		// coordinator fences a member that was removed.
 		for _, in := range t.inputs {
 			t.checkpointInput(in) // sets the entries of t.metadata that differ for each input
-			in.forgetDeadLetterWritersAtRunEnd()
+			t.followWritersAtRunEnd(in)
 			t.fitProducerEntries(in)
 			at := cluster.Position{TopicPartition: in.queue.TopicPartition, Offset: in.position, Epoch: in.epoch}
 			// Other tasks read the input's event time from the metadata.

@@ -64,7 +64,10 @@ func (t *Task) fitProducerEntries(p *inputPartition) {
 		}
 	}
 	room -= entryBytes(appendTimeEntry) + entryBytes(jumpStartEntry) + entryBytes(jumpRecordsEntry)
-	idleBytes := len(p.clock.idleWriters) * entryBytes(idleWriterEntry(""))
+	idleBytes := 0
+	for entry := range p.clock.idleWriters {
+		idleBytes += entryBytes(entry)
+	}
 	p.clock.omitsIdleWriters = idleBytes > max(room, 0)
 	omitted := p.clock.omittedWriters()
 	if omitted == 0 || p.clock.loggedOmitted {

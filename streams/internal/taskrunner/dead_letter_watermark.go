@@ -5,18 +5,13 @@ import (
 	"strings"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
 // The tasks write a dead letter topic in no common order, so its readers need a watermark, as for an
 // output topic (output_watermark.go). Any record that a task reads or writes may become a dead letter.
 // All dead letter topics therefore share one Sink, which depends on all inputs and outputs. It spans
 // sources whose records never meet. An idle group of sources follows the other groups, as an idle
-// partition follows the other partitions.
-//
-// A reader never polls the writer of dead letters, which may write no more, or may itself wait for the
-// reader, as when that retries them. The records count as those of an ordinary producer. The watermark in
-// their headers is a second limit, until it has not advanced for the idle timeout.
+// partition follows the other partitions. The reader's side is in dead_letter_reader.go.
 
 // deadLetterSinkID is the Sink.ID of dead letters. All other IDs are hexadecimal.
 const deadLetterSinkID = "dl"
@@ -111,45 +106,5 @@ func (t *Task) advanceDeadLetterWatermark(s *progressSnapshot) {
 	}
 	if lowest != maxTimestamp {
 		*entry = max(*entry, lowest)
-	}
-}
-
-// followDeadLetterWriter takes the watermark from the header of a dead letter.
-func (t *Task) followDeadLetterWriter(in *Input, name string, watermark moldau.Timestamp) {
-	now := t.worker.now
-	reached := in.times().confirmed
-	in.clock.current = in.producer(ordinaryProducers, now)
-	isOwn := name == deadLetterWriterName(t.worker.instance.config.Application) // it would wait for itself
-	if isOwn || in.readsAppendTime() {
-		return
-	}
-	writer := in.clock.findProducer(name)
-	if writer == nil { // a writer that was forgotten must not take back the time that this has released
-		in.producer(name, now).confirmed = max(watermark, reached)
-	} else if watermark > writer.confirmed {
-		writer.confirmed = watermark
-		writer.hear(now)
-	}
-}
-
-// forgetStalledDeadLetterWriters removes those whose watermarks have not advanced for the idle timeout.
-// The task must have read all of p that is readable.
-func (t *Task) forgetStalledDeadLetterWriters(p *inputPartition, s *progressSnapshot) {
-	noOutageSince := moldau.Timestamp(s.noOutageSince.UnixMilli())
-	p.clock.producers = slices.DeleteFunc(p.clock.producers, func(producer *producerTime) bool {
-		stalled := saturate.Millis(t.worker.now - max(producer.heardAt, noOutageSince))
-		if !producer.writesDeadLetters() || stalled < t.worker.instance.config.IdleTimeout {
-			return false
-		}
-		t.commitNeeded = true
-		return true
-	})
-}
-
-// forgetDeadLetterWritersAtRunEnd must run before a commit. A bounded run is usually shorter than the
-// idle timeout, so a series of runs would never forget them otherwise.
-func (p *inputPartition) forgetDeadLetterWritersAtRunEnd() {
-	if p.run.number != 0 && p.isAtEnd() {
-		p.clock.producers = slices.DeleteFunc(p.clock.producers, (*producerTime).writesDeadLetters)
 	}
 }

@@ -37,7 +37,7 @@ func (s *progressSnapshot) markIdlePartitions(previous *progressSnapshot, config
 		p.lacksWriters = s.lacksWriters(p, source)
 		isAwaited, limit := s.awaitsUpstream(p, source)
 		p.idle = timedOut[id] && !isAwaited
-		p.upstreamLimit = limit
+		p.upstreamLimit = min(limit, s.deadLetterLimitOf(id.Topic))
 		p.upstreamEnd = moldau.NoTimestamp
 		// A bounded run stops at the end of the input that existed when it started. Unless it
 		// must keep the last windows open, it expects no more records from there.
@@ -98,12 +98,12 @@ func (s *progressSnapshot) awaitsUpstream(p partitionProgress, source *Flow) (is
 	return false, limit
 }
 
-// upstreamLimitOf returns the lowest upstreamLimit among the idle partitions.
+// upstreamLimitOf returns the lowest upstreamLimit among the partitions.
 func (s *progressSnapshot) upstreamLimitOf(partitions []moldau.TopicPartition) inputWatermark {
 	lowest := inputWatermark{watermark: maxTimestamp}
 	for _, id := range partitions {
 		p := s.partitions[id]
-		if p.idle && p.upstreamLimit < lowest.watermark {
+		if p.upstreamLimit < lowest.watermark {
 			lowest = inputWatermark{watermark: p.upstreamLimit, heldBy: id}
 		}
 	}

@@ -174,7 +174,14 @@ func (p *Plan) feedsItself(source *Flow) bool {
 // at the poll s. The task must have processed p up to its end offset in s.
 func (t *Task) followUpstreamSinks(p *inputPartition, s *progressSnapshot) {
 	for _, upstream := range p.clock.producers {
-		if progress, ok := s.upstream[upstream.name]; ok && progress.watermark > upstream.confirmed {
+		progress, isPolled := s.upstream[upstream.name]
+		// App.RunToEnd takes the highest time of all partitions, which must not pass the records after its end.
+		if start := p.clock.runStart; start != nil && p.clock.config.runsToEnd() {
+			if atStart, wasPolled := start.upstream[upstream.name]; wasPolled {
+				progress = atStart
+			}
+		}
+		if isPolled && progress.watermark > upstream.confirmed {
 			upstream.confirmed = progress.watermark
 			upstream.hear(t.worker.now)
 			t.commitNeeded = true

@@ -66,6 +66,9 @@ type sourceClock struct {
 	mayLackTopics bool
 	// activeAt is the wall-clock time of the last bounded run that found new records.
 	activeAt moldau.Timestamp
+	// runStart is the poll from which this task has taken the end of the bounded run, or nil.
+	runStart            *progressSnapshot
+	hasFollowedRunStart bool
 
 	// The next two are NoTimestamp again when a record is processed.
 
@@ -253,15 +256,23 @@ func (t *Task) followSource(p *inputPartition, s, caughtUp *progressSnapshot) {
 	t.addMissingWriters(p, s)
 	// A producer is known to be quiet once the task has read all that is readable.
 	if p.position >= progress.LastStable {
-		t.forgetStalledDeadLetterWriters(p, s)
 		t.forgetQuietProducers(p, s)
 	}
 	// The watermark that an upstream application has committed holds only after all its earlier
 	// records. An open transaction of another producer may keep some of them beyond the last stable
 	// offset.
-	if caughtUp != nil && !t.awaitsFirstRecord(p) {
-		t.followUpstreamSinks(p, caughtUp)
+	if caughtUp != nil {
+		t.followUpstream(p, caughtUp)
 	}
+}
+
+// followUpstream advances the applications that write p. The task must have processed p up to its end
+// offset in s.
+func (t *Task) followUpstream(p *inputPartition, s *progressSnapshot) {
+	if !t.awaitsFirstRecord(p) {
+		t.followUpstreamSinks(p, s)
+	}
+	t.releaseStalledDeadLetterWriters(p, s)
 }
 
 // The entries in the offset metadata of a partition of an input topic. They hold its

@@ -3,6 +3,7 @@ package taskrunner
 import (
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/saturate"
@@ -25,11 +26,19 @@ const (
 	maxIdleWriters = 8
 )
 
-func idleWriterEntry(name string) string { return hashedEntry(idleWriterEntryPrefix, name) }
+// idleWriterEntry keeps the short name of a writer of dead letters, which no search would find again.
+func idleWriterEntry(name string) string {
+	if isDeadLetterWriter(name) {
+		return idleWriterEntryPrefix + name
+	}
+	return hashedEntry(idleWriterEntryPrefix, name)
+}
 
 // topicWriters has the upstream sinks that count in all partitions of an input topic.
 type topicWriters struct {
 	sinks []upstreamSink
+	// ofDeadLetters has the names of those that have written dead letters to it.
+	ofDeadLetters []string
 	// hasAppendTime is set if the broker replaces the timestamps that are read. No sink counts then.
 	hasAppendTime bool
 }
@@ -53,6 +62,13 @@ func (pp *progressPoller) collectWriters(sources []trackedSource, own []committe
 			sink, isSink := parseUpstreamSink(name)
 			if isSink && !slices.Contains(writers.sinks, sink) {
 				writers.sinks = append(writers.sinks, sink)
+			}
+		}
+		for _, prefix := range []string{producerEntryPrefix, idleWriterEntryPrefix} {
+			for name := range o.entries.withPrefix(prefix) {
+				if isDeadLetterWriter(name) && !slices.Contains(writers.ofDeadLetters, name) {
+					writers.ofDeadLetters = append(writers.ofDeadLetters, name)
+				}
 			}
 		}
 		_, hasAppendTime := o.entries[appendTimeEntry]
@@ -121,8 +137,9 @@ func (t *Task) addMissingWriters(p *inputPartition, s *progressSnapshot) {
 	writers := s.writers[p.queue.Topic]
 	hasNoRecord := p.time == moldau.NoTimestamp
 	if p.readsAppendTime() || (writers.hasAppendTime && hasNoRecord) {
-		if slices.ContainsFunc(p.clock.producers, (*producerTime).isSink) {
-			p.clock.producers = slices.DeleteFunc(p.clock.producers, (*producerTime).isSink)
+		isApplication := func(producer *producerTime) bool { return producer.name != ordinaryProducers }
+		if slices.ContainsFunc(p.clock.producers, isApplication) {
+			p.clock.producers = slices.DeleteFunc(p.clock.producers, isApplication)
 			t.commitNeeded = true
 		}
 		return
@@ -139,10 +156,12 @@ func (t *Task) addMissingWriters(p *inputPartition, s *progressSnapshot) {
 		}
 		t.commitNeeded = true
 	}
+	t.addLaggingDeadLetterWriters(p, s)
 	if len(p.clock.idleWriters) > maxIdleWriters {
 		maps.DeleteFunc(p.clock.idleWriters, func(entry string, _ moldau.Timestamp) bool {
 			isWriter := func(sink upstreamSink) bool { return idleWriterEntry(sink.String()) == entry }
-			return !slices.ContainsFunc(writers.sinks, isWriter)
+			_, writesDeadLetters := s.upstream[strings.TrimPrefix(entry, idleWriterEntryPrefix)]
+			return !writesDeadLetters && !slices.ContainsFunc(writers.sinks, isWriter)
 		})
 	}
 }

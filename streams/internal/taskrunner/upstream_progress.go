@@ -3,6 +3,7 @@ package taskrunner
 import (
 	"context"
 	"hash/crc32"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -20,6 +21,7 @@ import (
 type upstreamProgress struct {
 	watermark moldau.Timestamp // NoTimestamp if it is unavailable; record headers carry it too
 	end       upstreamEnd
+	backlog   deadLetterBacklog // only for a writer of dead letters, which has no watermark here
 	// pending is set unless the application is known to have nothing left to write. Its silence then
 	// is no idle time, because it may be down, restoring, or holding records in open windows.
 	pending  bool
@@ -93,7 +95,10 @@ func (pp *progressPoller) fetchUpstreamProgress(ctx context.Context, own []commi
 		}
 	}
 	all := slices.Concat(own, []committedOffset{{entries: unread}})
-	poll.fetchOffsets(ctx, writingApplications(all))
+	deadLetterWriters := pp.search.deadLetterWritersAmong(writers)
+	applications := slices.AppendSeq(writingApplications(all), maps.Values(deadLetterWriters))
+	slices.Sort(applications)
+	poll.fetchOffsets(ctx, slices.Compact(applications))
 	poll.followWriters(ctx, all, true /* isDirect */)
 	// The writer had committed the watermark of a header before any task read it. It therefore holds
 	// for all partitions, like one that was polled.
@@ -105,6 +110,7 @@ func (pp *progressPoller) fetchUpstreamProgress(ctx context.Context, own []commi
 			}
 		}
 	}
+	poll.followDeadLetterWriters(ctx, deadLetterWriters)
 	return poll.sinks
 }
 

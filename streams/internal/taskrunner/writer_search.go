@@ -68,6 +68,8 @@ type writerSearch struct {
 	// the output of this application.
 	found  map[string][]upstreamSink
 	inLoop map[upstreamSink]bool
+	// byDeadLetterName has each group under the name that it would have in the header of a dead letter.
+	byDeadLetterName map[string]string
 }
 
 type listedGroup struct {
@@ -103,7 +105,14 @@ func (pp *progressPoller) searchWriters(ctx context.Context, now time.Time, own 
 	interval := max(searchInterval, time.Duration(len(names))*time.Second/listedGroupsPerSecond)
 	search.nextAt = now.Add(interval)
 	search.isSkipped = !search.hasSearched && !hasUpstream && len(names) > maxGroupsWithoutUpstream
-	if err != nil || search.isSkipped {
+	if err != nil {
+		return
+	}
+	search.byDeadLetterName = make(map[string]string, len(names))
+	for _, name := range names {
+		search.byDeadLetterName[deadLetterWriterName(name)] = name
+	}
+	if search.isSkipped {
 		return
 	}
 	application := pp.instance.config.Application
