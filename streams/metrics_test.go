@@ -16,13 +16,15 @@ import (
 )
 
 // metrics returns the instance's metrics, keyed by the unprefixed name followed by the label
-// values.
+// values. It omits an empty store.
 func (ta *testApp) metrics() map[string]float64 {
 	all := make(map[string]float64)
 	for _, m := range ta.app.Metrics() {
 		name := strings.TrimPrefix(m.Name, "moldau_streams_")
 		for _, l := range m.Labels {
-			name += " " + l[1]
+			if l != [2]string{"store", ""} {
+				name += " " + l[1]
+			}
 		}
 		all[name] = m.Value
 	}

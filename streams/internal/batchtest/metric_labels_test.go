@@ -17,13 +17,16 @@ func TestMetricsNameStoresAndTopics(t *testing.T) {
 	b := streams.NewBuilder()
 	streams.CountWindows(byKey(textSource(b, "in")), streams.Tumbling(time.Minute), streams.Materialized("clicks"))
 	streams.Source(b, "other", serde.String, serde.Int64).To("out")
+	streams.SourcePattern(b, "day-.*", serde.String, serde.Int64).To("out")
 	config := textConfig()
 	config.OnFailure = func(taskrunner.Failure) taskrunner.FailureAction { return taskrunner.FailureAction{Skip: true} }
 	r := newTextRun(t, 1)
+	r.createTopic("day-1", 1)
 	r.start(1, build(t, b).Plan(), config)
 	r.put("in", 0, minute(1), "a")
 	r.put("in", 0, minute(1), "b")
 	r.put("other", 0, minute(1), "not a number")
+	r.put("day-1", 0, minute(1), "not a number")
 	r.settle()
 	var samples []string
 	for _, m := range r.instances[0].runner.Metrics() {
@@ -32,7 +35,8 @@ func TestMetricsNameStoresAndTopics(t *testing.T) {
 	for _, want := range []string{
 		"watermark_seconds[[task 0_0] [operator KSTREAM-AGGREGATE-0000000001] [store clicks]]",
 		"late_records_total[[operator KSTREAM-AGGREGATE-0000000001] [cause other] [store clicks]]",
-		"dropped_records_total[[operator the source of other] [reason failed]]",
+		"dropped_records_total[[operator the source of other] [reason failed] [store ]]",
+		"dropped_records_total[[operator the source of day-.*] [reason failed] [store ]]",
 	} {
 		if !slices.Contains(samples, want) {
 			t.Errorf("%s is missing in:\n%s", want, strings.Join(samples, "\n"))

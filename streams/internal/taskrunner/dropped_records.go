@@ -87,7 +87,7 @@ func (i *Instance) countGlobalNullKey(table string, at cluster.Position) {
 func (i *Instance) countSkipped(f Failure, now moldau.Timestamp) {
 	operator := f.Node
 	if operator == sourceOperator && f.In != nil {
-		operator += " of " + f.In.Topic
+		operator += " of " + f.In.sourceLabel()
 	}
 	failed := &i.dropCounters(operator).failed
 	if isSkippedBySerde(f) {
@@ -97,6 +97,15 @@ func (i *Instance) countSkipped(f Failure, now moldau.Timestamp) {
 	if failed.add(now) {
 		i.logDrop(operator, "failed", f.Err, inputAttrs(f.In))
 	}
+}
+
+// sourceLabel returns the topic of in, or the pattern that has selected it. A pattern may match any
+// number of topics over time, and counters are never removed.
+func (in *Input) sourceLabel() string {
+	if in.source.Pattern != nil {
+		return in.source.Topic
+	}
+	return in.Topic
 }
 
 func (i *Instance) logDrop(operator, reason string, cause error, position []any) {

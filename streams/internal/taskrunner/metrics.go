@@ -40,12 +40,13 @@ func (m *metrics) gauge(name, help string, value float64, labels ...string) {
 	m.add(name, help, false /* counter */, value, labels...)
 }
 
-// addStoreLabels adds the label store to the samples of the operators in storeOf.
+// addStoreLabels adds the label store to the samples that have the label operator. It is empty for an
+// operator that is not in storeOf, so that all samples of a metric have the same labels.
 func (m *metrics) addStoreLabels(storeOf map[string]string) {
 	for n, sample := range *m {
 		for _, label := range sample.Labels {
-			if name, ok := storeOf[label[1]]; ok && label[0] == "operator" {
-				(*m)[n].Labels = append(sample.Labels, [2]string{"store", name})
+			if label[0] == "operator" {
+				(*m)[n].Labels = append(sample.Labels, [2]string{"store", storeOf[label[1]]})
 			}
 		}
 	}
