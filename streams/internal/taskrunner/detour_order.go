@@ -142,6 +142,11 @@ func (t *Task) blockingDetour(in *Input) *detour {
 		}
 		return d
 	}
+	for _, d := range t.detours {
+		if t.awaitsFetch(d) && in.source.Flow.waitsFor(d.flow) {
+			return d
+		}
+	}
 	return nil
 }
 

@@ -1,14 +1,23 @@
 package taskrunner
 
-import "slices"
+import (
+	"math"
+	"slices"
+
+	"github.com/moldau/moldau"
+)
 
 // One input record may result in several records in a detour, as behind a FlatMap. Without the detour,
 // an operator would get them all before any timer fires. With it, each is an input record of its own,
 // and they may take several rounds, fetches and commits. The task therefore postpones its timers and
-// alarms until it has processed the last of them.
+// alarms until it has processed the last of them. The records of other inputs wait for that too.
 //
 // The writer cannot know that a record is the last one. It marks those that continue the results of
 // their predecessor's input record, and the reader looks ahead.
+
+// continuationMergeTime is the time in the merge key of a record that continues the results of its
+// predecessor's input record. It is below all keys and bounds, so the record waits for no other input.
+const continuationMergeTime = moldau.Timestamp(math.MinInt64)
 
 // postponedTimers says which timers were due while the task was between the results of one input record.
 type postponedTimers struct {
@@ -27,6 +36,11 @@ func (t *Task) openDetourTimers(d *detour) {
 	d.lastContinuingStep = t.step - 1
 	d.lastReadStep = d.lastWriteStep
 	d.mayContinue = d.postponesTimers
+}
+
+// postponesTimersFor reports whether in is the lane of a detour that leads to a processor.
+func (t *Task) postponesTimersFor(in *Input) bool {
+	return slices.ContainsFunc(t.detours, func(d *detour) bool { return d.postponesTimers && d.lane == in })
 }
 
 // noteDetourRecord must be called before the task processes the record of in.
@@ -54,18 +68,15 @@ func (t *Task) awaitsFurtherResults(d *detour) bool {
 	return !t.hasReadBack(d, d.lastReadStep)
 }
 
-// firePostponedTimers fires the postponed timers if the results that they wait for are complete. next is
-// the input whose record the task is about to process, or nil.
-func (t *Task) firePostponedTimers(next *Input) error {
+// awaitsFetch reports whether d is empty, but may have further results of an input record. That ends
+// with a commit, a poll and a fetch, whatever the task processes meanwhile.
+func (t *Task) awaitsFetch(d *detour) bool { return t.awaitsFurtherResults(d) && !d.lane.ready }
+
+// firePostponedTimers fires the postponed timers if the results that they wait for are complete.
+func (t *Task) firePostponedTimers() error {
 	hasCompleted := false
 	for _, d := range t.detours {
-		if !d.mayContinue {
-			continue
-		}
-		// A record that waits for the detour is chosen only if that has nothing earlier. It may reach a
-		// processor, so the timers must precede it.
-		isOvertaken := next != nil && next != d.lane && next.source.Flow.waitsFor(d.flow)
-		if isOvertaken || !t.awaitsFurtherResults(d) {
+		if d.mayContinue && !t.awaitsFurtherResults(d) {
 			d.mayContinue = false
 			hasCompleted = true
 		}

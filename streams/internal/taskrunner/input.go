@@ -116,6 +116,9 @@ func (t *Task) loadNext(in *Input) error {
 			// The task takes the record with the lowest key among its inputs. order breaks ties
 			// between inputs, and the highest time is reserved for an input without a record.
 			in.key = mergeKey{time: min(in.mergeTime(), maxMergeTime), order: in.order}
+			if in.continuesInput && t.postponesTimersFor(in) {
+				in.key.time = continuationMergeTime
+			}
 			t.In = nil // timers that fire before the record is processed must not see it
 			return nil
 		}
@@ -287,7 +290,7 @@ func (p *inputPartition) progress() inputProgress {
 	for _, in := range p.lanes {
 		switch {
 		case in.ready:
-			progress.head = min(progress.head, in.key.time)
+			progress.head = min(progress.head, in.mergeTime(), maxMergeTime)
 		case p.split == nil:
 			progress.scanned = p.position
 		case !in.isEmpty():

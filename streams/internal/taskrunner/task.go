@@ -254,7 +254,7 @@ func (t *Task) process(limit int, startsRound bool) (failed *Input, n int, err e
 		if err != nil {
 			return nil, n, err
 		}
-		if err := t.firePostponedTimers(in); err != nil {
+		if err := t.firePostponedTimers(); err != nil {
 			return nil, n, err
 		}
 		if in == nil {
