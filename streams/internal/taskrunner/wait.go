@@ -3,6 +3,7 @@ package taskrunner
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -11,7 +12,7 @@ import (
 )
 
 // inputWait is a period in which a task has records but processes none, because an empty input may
-// still deliver earlier ones.
+// still deliver earlier ones. It may also have postponed its timers for an empty detour.
 type inputWait struct {
 	since    moldau.Timestamp // wall-clock time
 	logAfter time.Duration    // 0 if the task is not waiting
@@ -29,7 +30,7 @@ func (c *Config) longWait() time.Duration {
 func (t *Task) reportWait(processed int) {
 	i := t.worker.instance
 	w := &t.wait
-	awaited := t.merge.awaited // the empty input for which the oldest record waits, or nil
+	awaited := t.awaitedInput()
 	switch {
 	case awaited == nil || processed > 0:
 		if w.logged {
@@ -61,9 +62,21 @@ func (t *Task) reportWait(processed int) {
 	}
 }
 
+// awaitedInput returns the empty input for which the oldest record or the timers wait, or nil.
+func (t *Task) awaitedInput() *Input {
+	if at := slices.IndexFunc(t.detours, t.awaitsFetch); at >= 0 {
+		return t.detours[at].lane
+	}
+	return t.merge.awaited
+}
+
 // explainWait returns the possible causes of a long wait for an empty input.
 func (i *Instance) explainWait(in *Input) error {
 	const brokers = "the group coordinator and the partition leaders are reachable"
+	if in.source.Flow.IsDetour {
+		return errors.New("records or timers wait until the task has committed and read back its detour; " +
+			"check that it is not waiting for another input, and that " + brokers)
+	}
 	var writers []string
 	for _, id := range i.allTasks() {
 		// Input 1+n of a repartition partition has the records of the upstream tasks of partition
