@@ -124,7 +124,8 @@ func (w Windows) configure(b *Builder, n *node, spec *storeSpec, o *options) {
 			spec.retention += w.maxShortfall()
 		}
 		if w.varyInLength() {
-			n.openFor += maxClockChange // daylight saving time can lengthen a window
+			setBack, _ := w.maxClockChanges()
+			n.openFor += setBack // which lengthens a window
 			n.zonedWindows = &w
 		}
 	case o.emitFinal:

@@ -20,8 +20,8 @@ const (
 	hourMillis moldau.Timestamp = 60 * 60 * 1000
 	dayMillis                   = 24 * hourMillis
 
-	// maxClockChange is how much longer than its size a window in a time zone can be.
-	maxClockChange = 2 * hourMillis
+	// maxSeasonalChange is the most by which daylight saving time changes the clock of any zone.
+	maxSeasonalChange = 2 * hourMillis
 )
 
 // align applies an offset and a time zone, which may be nil, to windows with a valid advance.
@@ -43,6 +43,45 @@ func (w Windows) isEpochAligned() bool { return w.offset == 0 && !w.varyInLength
 
 // varyInLength reports whether the windows follow a time zone or the calendar.
 func (w Windows) varyInLength() bool { return w.zone != nil || w.months > 0 }
+
+// maxClockChanges returns by how much the clock may be set back and forward during one window, which
+// makes that window longer or shorter. A zone that has changed its standard time may exceed
+// maxSeasonalChange, as Antarctica/Casey does.
+func (w Windows) maxClockChanges() (back, forward moldau.Timestamp) {
+	back = maxSeasonalChange
+	forward = maxSeasonalChange
+	if w.zone == nil {
+		return back, forward
+	}
+	changes := clockChangesOf(w.zone)
+	for i, first := range changes {
+		for _, last := range changes[i:] {
+			if last.day-first.day > w.size+2*dayMillis {
+				break
+			}
+			back = max(back, first.offsetBefore-last.offsetAfter)
+			forward = max(forward, last.offsetAfter-first.offsetBefore)
+		}
+	}
+	return back, forward
+}
+
+// clockChange is a change of a zone's offset from UTC during the 24 hours that begin at day.
+type clockChange struct{ day, offsetBefore, offsetAfter moldau.Timestamp }
+
+// clockChangesOf returns the changes from 1970 to 2100. The rules for later years only repeat seasonal ones.
+func clockChangesOf(zone *time.Location) (changes []clockChange) {
+	end := timestamp(time.Date(2100, time.January, 1, 0, 0, 0, 0, time.UTC))
+	before := utcOffset(zone, 0)
+	for day := moldau.Timestamp(0); day < end; day += dayMillis {
+		after := utcOffset(zone, day+dayMillis)
+		if after != before {
+			changes = append(changes, clockChange{day: day, offsetBefore: before, offsetAfter: after})
+		}
+		before = after
+	}
+	return changes
+}
 
 // endOf returns the end of the window that begins at start.
 func (w Windows) endOf(start moldau.Timestamp) moldau.Timestamp {

@@ -33,7 +33,7 @@ func Months(n int, opts ...MonthsOption) Windows {
 		w.months = n
 		w.firstMonth = int(first-time.January) % n
 		// This is an upper bound on the local clock: it assumes leap years and long months. An
-		// aggregation adds maxClockChange to the time that such a window stays open.
+		// aggregation adds maxClockChanges to the time that such a window stays open.
 		w.size = moldau.Timestamp(n/12*366+n%12*31) * dayMillis
 		w.advance = w.size
 		w.offset = milliseconds(o.offset)
@@ -79,6 +79,6 @@ func (w Windows) maxShortfall() moldau.Timestamp {
 		return 0
 	}
 	minDays := w.months/12*365 + w.months%12*28 // no year or month is shorter
-	// maxClockChange allows for daylight saving time.
-	return w.size - moldau.Timestamp(minDays)*dayMillis + maxClockChange
+	_, setForward := w.maxClockChanges()
+	return w.size - moldau.Timestamp(minDays)*dayMillis + setForward
 }

@@ -87,7 +87,8 @@ func expectDefinedWindows(t *testing.T, zone *time.Location, change time.Time, s
 	counts := streams.CountWindows(byKey(textSource(b, "in")), windows, streams.EmitFinal())
 	got := make(map[string]int64)
 	counts.ToStream().ForEach(func(w streams.Windowed[string], n int64) { got[describe(w.Start, w.End)] += n })
-	in := streamtest.Input(streamtest.New(t, build(t, b)), "in", serde.String, serde.String)
+	d := streamtest.New(t, build(t, b))
+	in := streamtest.Input(d, "in", serde.String, serde.String)
 	want := make(map[string]int64)
 	defined := windowsByDefinition(zone, change, size, advance)
 	for at := change.Add(-24 * time.Hour); at.Before(change.Add(24 * time.Hour)); at = at.Add(clockStep) {
@@ -99,11 +100,51 @@ func expectDefinedWindows(t *testing.T, zone *time.Location, change time.Time, s
 		}
 	}
 	in.SendAt(change.AddDate(1, 0, 0), "k", "v") // closes the windows
+	if err := d.Run(); err != nil {
+		t.Fatal(err)
+	}
 	all := maps.Clone(want)
 	maps.Copy(all, got)
 	for window := range all {
 		if got[window] != want[window] {
 			t.Errorf("%s has %d records, want %d", window, got[window], want[window])
 		}
+	}
+}
+
+// The result of a long day has the timestamp of its only record, which the watermark must not pass.
+func TestResultOfLongDayIsNotLate(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		zone   string
+		start  string
+		length time.Duration
+	}{
+		{zone: "Antarctica/Troll", start: "2024-10-27", length: 26 * time.Hour},
+		{zone: "Antarctica/Casey", start: "2018-03-11", length: 27 * time.Hour},
+	} {
+		zone, err := time.LoadLocation(c.zone)
+		if err != nil {
+			t.Fatal(err)
+		}
+		start, err := time.ParseInLocation(time.DateOnly, c.start, zone)
+		if err != nil {
+			t.Fatal(err)
+		}
+		b := streams.NewBuilder()
+		days := streams.Tumbling(24*time.Hour, streams.InZone(zone))
+		counts := streams.CountWindows(byKey(textSource(b, "in")), days, streams.EmitFinal())
+		keys := streams.Map(counts.ToStream(), func(w streams.Windowed[string], _ int64) (string, string) {
+			return w.Key, w.Key
+		})
+		writeFinalCounts(byKey(keys.WithKeySerde(serde.String).WithValueSerde(serde.String)))
+		d := streamtest.New(t, build(t, b))
+		in := streamtest.Input(d, "in", serde.String, serde.String)
+		out := streamtest.Output(d, "out", serde.String, serde.String)
+		in.SendAt(start, "a", "v")
+		in.SendAt(start.Add(c.length-time.Minute), "b", "v")
+		expect(t, out, "")
+		in.SendAt(start.AddDate(0, 1, 0), "c", "v") // closes the windows
+		expect(t, out, "a:1 b:1")
 	}
 }
