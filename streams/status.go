@@ -20,7 +20,7 @@ type Status struct {
 	Stuck     []string // running tasks with a call that has outlasted Config.TransactionTimeout
 	// Waiting has the running tasks that process nothing because an empty input partition may still
 	// get records with earlier timestamps, and have done so for 10 s plus Config.MaxTaskIdle and
-	// four commit intervals.
+	// four commit intervals. It also has those whose timers have waited as long for a detour.
 	Waiting          []string
 	Standby          []string // tasks of other instances whose stores this instance replicates
 	WarmingUp        []string // like Standby, but another instance hands them over once they are caught up

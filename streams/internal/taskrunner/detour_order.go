@@ -25,7 +25,7 @@ import (
 //
 // With Config.ArrivalOrder, no input waits for another, so no detour is needed. The task holds the
 // feeder until it has drained what an earlier run has left in the detour, and then bypasses the
-// detour.
+// detour. If that leads to a processor, the other inputs of an opening task also wait for one poll.
 
 // detourStepEntry names the entry of the offset metadata that holds Task.stepCounter. A commit
 // starts a step of its own, which writes nothing, so all steps below the committed value are
@@ -143,7 +143,7 @@ func (t *Task) blockingDetour(in *Input) *detour {
 		return d
 	}
 	for _, d := range t.detours {
-		if t.awaitsFetch(d) && in.source.Flow.waitsFor(d.flow) {
+		if t.awaitsReadBack(d) && in.source.Flow.waitsFor(d.flow) {
 			return d
 		}
 	}

@@ -68,9 +68,9 @@ func (t *Task) awaitsFurtherResults(d *detour) bool {
 	return !t.hasReadBack(d, d.lastReadStep)
 }
 
-// awaitsFetch reports whether d is empty, but may have further results of an input record. That ends
+// awaitsReadBack reports whether d is empty, but may have further results of an input record. That ends
 // with a commit, a poll and a fetch, whatever the task processes meanwhile.
-func (t *Task) awaitsFetch(d *detour) bool { return t.awaitsFurtherResults(d) && !d.lane.ready }
+func (t *Task) awaitsReadBack(d *detour) bool { return t.awaitsFurtherResults(d) && !d.lane.ready }
 
 // firePostponedTimers fires the postponed timers if the results that they wait for are complete.
 func (t *Task) firePostponedTimers() error {

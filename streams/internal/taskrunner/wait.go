@@ -57,23 +57,25 @@ func (t *Task) reportWait(processed int) {
 	if awaited != nil && waited >= w.logAfter {
 		w.logAfter = 2 * waited
 		w.logged = true
-		i.log("task is waiting for earlier records", i.explainWait(awaited),
+		i.log("task is waiting for earlier records", t.explainWait(awaited),
 			"task", t.ID, "partition", awaited.queue.TopicPartition, "elapsed", waited.Round(time.Second))
 	}
 }
 
 // awaitedInput returns the empty input for which the oldest record or the timers wait, or nil.
 func (t *Task) awaitedInput() *Input {
-	if at := slices.IndexFunc(t.detours, t.awaitsFetch); at >= 0 {
+	if at := slices.IndexFunc(t.detours, t.awaitsReadBack); at >= 0 {
 		return t.detours[at].lane
 	}
 	return t.merge.awaited
 }
 
 // explainWait returns the possible causes of a long wait for an empty input.
-func (i *Instance) explainWait(in *Input) error {
+func (t *Task) explainWait(in *Input) error {
 	const brokers = "the group coordinator and the partition leaders are reachable"
-	if in.source.Flow.IsDetour {
+	i := t.worker.instance
+	isOwnLane := func(d *detour) bool { return d.lane == in }
+	if slices.ContainsFunc(t.detours, isOwnLane) {
 		return errors.New("records or timers wait until the task has committed and read back its detour; " +
 			"check that it is not waiting for another input, and that " + brokers)
 	}
