@@ -73,3 +73,58 @@ func TestChainOfRepeatedJobsOnABroker(t *testing.T) {
 		t.Errorf("got %d windows, want one for each of the %d records", results, total)
 	}
 }
+
+// A retired application has never written the topic, and has unprocessed input.
+func TestRetiredWriterOnABroker(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+	c := moldautest.Start(t, moldautest.Topics(1, "retired", "live", "in", "out"))
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	defer cancel()
+	newApp := func(id string, topology *streams.Topology) *streams.App {
+		app, err := streams.New(topology, streams.Config{
+			ApplicationID:  id,
+			Brokers:        c.Addrs(),
+			CommitInterval: 10 * time.Millisecond,
+			IdleTimeout:    time.Hour,
+			Logger:         slog.New(slog.DiscardHandler),
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return app
+	}
+	runWriter := func(topic string) {
+		b := streams.NewBuilder()
+		textSource(b, topic).To("in")
+		if err := newApp(topic, build(t, b)).CatchUp(ctx); err != nil {
+			t.Fatal(err)
+		}
+	}
+	client := c.Client(t, kgo.ConsumeTopics("out"))
+	produce := func(topic string) {
+		for m := range 5 {
+			r := &kgo.Record{Topic: topic, Key: []byte("a"), Value: []byte("a"), Timestamp: minute(m)}
+			if err := client.ProduceSync(ctx, r).FirstErr(); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	runWriter("retired")
+	produce("retired")
+	produce("live")
+	runWriter("live")
+
+	reader := newApp(application, finalCounts(t, byKey))
+	stopped := make(chan error)
+	go func() { stopped <- reader.Run(ctx) }()
+	if err := client.PollFetches(ctx).Err(); err != nil {
+		t.Errorf("no window has closed: %v", err)
+	}
+	cancel()
+	if err := <-stopped; err != nil {
+		t.Error(err)
+	}
+}

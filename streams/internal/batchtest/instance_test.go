@@ -41,12 +41,17 @@ type instance struct {
 	fetchesOneBatch bool
 	// seesOnlyOwnGroup denies it the permission to describe other groups.
 	seesOnlyOwnGroup bool
+	// otherGroupsError and listGroupsError, if set, are the results of the requests for the offsets of other
+	// groups and for all groups.
+	otherGroupsError error
+	listGroupsError  error
 
 	cutOff       atomic.Bool  // requests for the offsets fail
 	slowDetour   atomic.Bool  // fetches return nothing for detours
 	shortDetour  atomic.Bool  // fetches return only the first batch of a detour
 	losesCommits atomic.Bool  // offset commits have no effect, as if the instance crashed before each
 	topicLists   atomic.Int32 // requests for all topics
+	groupLists   atomic.Int32 // requests for all groups
 	// listDuration is how long a list of all topics would take. A request with less time fails at once.
 	listDuration time.Duration
 	appendTime   time.Time // if set, the timestamp of all records that it writes, as with LogAppendTime
@@ -100,6 +105,9 @@ func (i *instance) AllOffsets(ctx context.Context, group string) ([]cluster.Offs
 	if i.beforeAllOffsets != nil {
 		i.beforeAllOffsets(group)
 	}
+	if i.otherGroupsError != nil && group != i.config.Application {
+		return nil, i.otherGroupsError
+	}
 	if i.seesOnlyOwnGroup && group != i.config.Application {
 		return nil, cluster.ErrorFor(errcode.GroupAuthorizationFailed, "fetch offsets")
 	}
@@ -107,6 +115,10 @@ func (i *instance) AllOffsets(ctx context.Context, group string) ([]cluster.Offs
 }
 
 func (i *instance) Groups(ctx context.Context) ([]string, error) {
+	i.groupLists.Add(1)
+	if i.listGroupsError != nil {
+		return nil, i.listGroupsError
+	}
 	if i.seesOnlyOwnGroup {
 		return []string{i.config.Application}, nil
 	}
@@ -223,6 +235,9 @@ func (i *instance) check(err error) {
 
 // Bounds adds to the end offsets of longerTopic.
 func (i *instance) Bounds(ctx context.Context, partitions []moldau.TopicPartition) ([]cluster.Bounds, error) {
+	if slices.ContainsFunc(partitions, func(p moldau.TopicPartition) bool { return p.Topic == i.deniedTopic }) {
+		return nil, cluster.ErrorFor(errcode.TopicAuthorizationFailed, "list offsets of %s", i.deniedTopic)
+	}
 	all, err := i.Cluster.Bounds(ctx, partitions)
 	for n := range all {
 		if all[n].Topic == i.longerTopic {

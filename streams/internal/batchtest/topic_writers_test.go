@@ -78,7 +78,7 @@ func TestUpstreamWriterOfOnePartitionHoldsAll(t *testing.T) {
 	r.expectAll(1503)
 }
 
-// The writer is down before it has written any partition, or the second one.
+// The writer is down before it has written the second partition.
 func TestFirstUpstreamRecordAfterTheIdleTimeout(t *testing.T) {
 	t.Parallel()
 	for _, isDenied := range []bool{false, true} {
@@ -89,12 +89,10 @@ func TestFirstUpstreamRecordAfterTheIdleTimeout(t *testing.T) {
 		b := streams.NewBuilder()
 		writeFinalCounts(byValue(textSource(b, "in").Merge(textSource(b, "other"))))
 		r.start(2, build(t, b).Plan(), textConfig())
-		want := 5 + 20
 		if isDenied {
 			r.denyOtherGroups()
-			r.put("writer", 0, minute(0), "a")
-			want++
 		}
+		r.put("writer", 0, minute(0), "a")
 		writer.settle()
 		r.putRange("writer", 0, 4, "b")
 		for m := range 20 {
@@ -105,11 +103,11 @@ func TestFirstUpstreamRecordAfterTheIdleTimeout(t *testing.T) {
 			}
 		}
 		writer.settle()
-		r.expectAll(want)
+		r.expectAll(1 + 5 + 20)
 	}
 }
 
-// The watermark in the headers of one partition is valid for the others too.
+// The watermark in the headers of one partition raises the limit of the others.
 func TestUnwrittenPartitionFollowsUpstreamWithoutPermission(t *testing.T) {
 	t.Parallel()
 	r := newTextRun(t, 2)
@@ -153,40 +151,6 @@ func TestIdleUpstreamWriterCountsAgainWhenItHasInput(t *testing.T) {
 		quiet.settle()
 		r.expectAll(21)
 	}
-}
-
-func TestRetiredUpstreamWriterHoldsUntilItsGroupIsDeleted(t *testing.T) {
-	t.Parallel()
-	r := newTextRun(t, 2)
-	r.startWriter("retired").settle()
-	r.put("retired", 0, minute(0), "a")
-	r.start(1, finalCounts(t, byKey).Plan(), textConfig())
-	r.settle()
-	r.putRange("in", 0, 9, "a")
-	r.advance(2 * idleTimeout)
-	r.expectCounted(0)
-	r.cluster.ExpireOffsets("retired")
-	r.advance(idleTimeout)
-	r.advance(idleTimeout)
-	r.expectCounted(9)
-}
-
-// The second application could return records to the first, and always has a backlog.
-func TestUpstreamWriterInALoopIsNotAwaitedBeforeItWrites(t *testing.T) {
-	t.Parallel()
-	r := newTextRun(t, 1)
-	b := streams.NewBuilder()
-	in := textSource(b, "in")
-	in.To("other")
-	writeFinalCounts(byKey(in))
-	r.start(1, build(t, b).Plan(), textConfig())
-	second := r.startApplication("second", 1, routePlan(t, "other"))
-	for m := range 10 {
-		second.settle()
-		r.put("in", 0, minute(m), "c")
-		r.advance(idleTimeout)
-	}
-	r.expectCounted(9)
 }
 
 // The writer's watermark stays behind the broker's timestamps, and one partition has no record.

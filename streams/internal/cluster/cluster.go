@@ -30,7 +30,8 @@ type Cluster interface {
 	// TopicID returns the ID that Partitions last saw for a topic, without sending a request. It is
 	// zero if the brokers have no topic IDs.
 	TopicID(topic string) ident.TopicID
-	// Topics and Groups list the topics and groups that this client is authorized to see.
+	// Topics and Groups list the topics and groups that this client is authorized to see. If some brokers
+	// fail, Groups returns the groups of the others with the error.
 	Topics(ctx context.Context) ([]string, error)
 	Groups(ctx context.Context) ([]string, error)
 	// CreateTopics creates the topics that do not exist yet.
@@ -91,6 +92,8 @@ type Cluster interface {
 	// Members describes the members of a group. It returns RebalanceInProgress unless the group is
 	// stable.
 	Members(ctx context.Context, group string) ([]MemberDescription, error)
+	// HasMembers reports whether a group has members, also during a rebalance.
+	HasMembers(ctx context.Context, group string) (bool, error)
 	Heartbeat(ctx context.Context, by Member) error
 	Leave(ctx context.Context, by Member) error
 

@@ -21,20 +21,20 @@ import (
 // assignments.
 const protocolType = "consumer"
 
-// Groups lists the groups of all brokers.
-func (c *Cluster) Groups(ctx context.Context) ([]string, error) {
-	resp, err := request[*kmsg.ListGroupsResponse](ctx, c, kmsg.NewPtrListGroupsRequest())
-	if err != nil {
-		return nil, err
+// Groups lists the groups of all brokers that respond, and returns the first error.
+func (c *Cluster) Groups(ctx context.Context) (names []string, err error) {
+	for _, shard := range c.client.RequestSharded(ctx, kmsg.NewPtrListGroupsRequest()) {
+		if shard.Err != nil {
+			err = cmp.Or(err, fmt.Errorf("list groups: %w", shard.Err))
+			continue
+		}
+		resp := shard.Resp.(*kmsg.ListGroupsResponse)
+		err = cmp.Or(err, cluster.ErrorFor(errcode.Code(resp.ErrorCode), "list groups"))
+		for _, g := range resp.Groups {
+			names = append(names, g.Group)
+		}
 	}
-	if err := cluster.ErrorFor(errcode.Code(resp.ErrorCode), "list groups"); err != nil {
-		return nil, err
-	}
-	var names []string
-	for _, g := range resp.Groups {
-		names = append(names, g.Group)
-	}
-	return names, nil
+	return names, err
 }
 
 // Offsets fetches stable offsets, which no open transaction can change (KIP-447).
@@ -239,6 +239,22 @@ func (c *Cluster) Members(ctx context.Context, group string) (all []cluster.Memb
 		return nil
 	})
 	return all, err
+}
+
+// HasMembers describes the group, which may be in any state.
+func (c *Cluster) HasMembers(ctx context.Context, group string) (hasMembers bool, err error) {
+	r := kmsg.NewPtrDescribeGroupsRequest()
+	r.Groups = []string{group}
+	err = requestCoordinator(ctx, c, groupKey(group), r, func(resp *kmsg.DescribeGroupsResponse) error {
+		for _, g := range resp.Groups {
+			if code := errcode.Code(g.ErrorCode); code != errcode.None && code != errcode.GroupIDNotFound {
+				return cluster.ErrorFor(code, "describe group %s", group)
+			}
+			hasMembers = len(g.Members) > 0
+		}
+		return nil
+	})
+	return hasMembers, err
 }
 
 func parseAssignment(member string, b []byte) (a cluster.Assignment, err error) {

@@ -251,12 +251,16 @@ func (t *Task) syncRun() {
 // the watermarks that other applications had at its start, which may be the last that the run sees.
 func (t *Task) followWritersAtRunEnd(p *inputPartition) {
 	s := p.clock.runStart
-	if s == nil || p.clock.hasFollowedRunStart || p.position < s.partitions[p.queue.TopicPartition].HighWatermark {
+	if s == nil || p.clock.hasFollowedRunStart || !p.isAtEnd() {
 		return
 	}
 	p.clock.hasFollowedRunStart = true
-	t.addMissingWriters(p, s)
-	t.followUpstream(p, s)
+	if p.position >= s.partitions[p.queue.TopicPartition].HighWatermark {
+		t.followUpstream(p, s)
+	} else { // a busy producer may have an open transaction at the start of every run
+		t.advanceAbsentWriters(p, s)
+	}
+	t.forgetQuietProducers(p, s)
 }
 
 // isDrained reports whether the partition will deliver no more records in the run.
@@ -270,6 +274,9 @@ func (p *inputPartition) isDrained(s *progressSnapshot) bool {
 	// all of them have reached the end.
 	flow := p.source.Flow
 	if !p.source.Internal && !s.sourceGroups[flow.Group].atRunEnd {
+		return false
+	}
+	if p.clock.hasUnpolledWriters(bounds.entries) { // they hold the watermark until the next poll
 		return false
 	}
 	feederStage := awaitingLookups

@@ -13,7 +13,7 @@ import (
 //   - The next owner does not know their names. It holds the partition's time until that many further
 //     applications have written.
 //
-// Writers of dead letters get the room that is left, and are not counted if there is none. Idle writers come
+// Writers of dead letters get the room that is left, and are not counted if there is none. Absent writers come
 // last. If they do not fit, the number is committed even if it is 0, so that no poll waits for their entries.
 
 // minProducerBytes is the room that every partition of an input topic has for those entries. It suffices
@@ -64,11 +64,11 @@ func (t *Task) fitProducerEntries(p *inputPartition) {
 		}
 	}
 	room -= entryBytes(appendTimeEntry) + entryBytes(jumpStartEntry) + entryBytes(jumpRecordsEntry)
-	idleBytes := 0
-	for entry := range p.clock.idleWriters {
-		idleBytes += entryBytes(entry)
+	absentBytes := 0
+	for entry := range p.clock.absentWriters {
+		absentBytes += entryBytes(entry)
 	}
-	p.clock.omitsIdleWriters = idleBytes > max(room, 0)
+	p.clock.omitsAbsentWriters = absentBytes > max(room, 0)
 	omitted := p.clock.omittedWriters()
 	if omitted == 0 || p.clock.loggedOmitted {
 		return

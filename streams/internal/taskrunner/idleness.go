@@ -34,10 +34,9 @@ func (s *progressSnapshot) markIdlePartitions(previous *progressSnapshot, config
 	s.liftUpstreamLimits(activeTopics, config)
 	for id, source := range s.inputPartitions() {
 		p := s.partitions[id]
-		p.lacksWriters = s.lacksWriters(p, source)
 		isAwaited, limit := s.awaitsUpstream(p, source)
 		p.idle = timedOut[id] && !isAwaited
-		p.upstreamLimit = min(limit, s.deadLetterLimitOf(id.Topic))
+		p.upstreamLimit = min(limit, s.absentWritersLimit(p))
 		p.upstreamEnd = moldau.NoTimestamp
 		// A bounded run stops at the end of the input that existed when it started. Unless it
 		// must keep the last windows open, it expects no more records from there.
@@ -73,7 +72,7 @@ func (s *progressSnapshot) inputPartitions() iter.Seq2[moldau.TopicPartition, *F
 // so p still holds the other partitions at that watermark, the limit, for lack of a better
 // estimate. The limit is maxTimestamp if there is none.
 func (s *progressSnapshot) awaitsUpstream(p partitionProgress, source *Flow) (isAwaited bool, limit moldau.Timestamp) {
-	if p.lacksWriters || p.entries.hasOmittedWriters() { // its entries do not name them all
+	if p.entries.hasOmittedWriters() { // its entries do not name them all
 		return true, maxTimestamp
 	}
 	limit = maxTimestamp
@@ -85,11 +84,10 @@ func (s *progressSnapshot) awaitsUpstream(p partitionProgress, source *Flow) (is
 		if !isSink || !isPolled || !upstream.hasOutputBeyond(reached) {
 			continue
 		}
-		// maxObservationGap is the longest normal time between two polls, so both mean "at about
+		// maxObservationGap is the longest normal time between two polls, so this means "at about
 		// the last poll".
 		isAdvancing := s.at.Sub(upstream.advancedAt) < maxObservationGap
-		keepsUp := s.at.Sub(upstream.keptUpAt) < maxObservationGap
-		mayBeIdle := sink.mayChangeTimestampsFor(source) && isAdvancing && keepsUp
+		mayBeIdle := sink.mayChangeTimestampsFor(source) && isAdvancing && s.keepsUp(name)
 		if !mayBeIdle {
 			return true, maxTimestamp
 		}

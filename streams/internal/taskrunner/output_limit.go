@@ -142,7 +142,7 @@ func limitUpstreamWatermark(watermark moldau.Timestamp, inputs []committedOffset
 func (s *progressSnapshot) liftUpstreamLimits(activeTopics map[string]bool, config *Config) {
 	isActive := make(map[upstreamSink]bool)
 	for topic, writers := range s.writers {
-		for _, sink := range writers.sinks {
+		for sink := range writers.sinks {
 			isActive[sink] = isActive[sink] || activeTopics[topic]
 		}
 	}
@@ -160,12 +160,12 @@ func (s *progressSnapshot) liftUpstreamLimits(activeTopics map[string]bool, conf
 // upstreamEndOf returns the time that p has if the input of its writers has ended too.
 func (s *progressSnapshot) upstreamEndOf(p partitionProgress, source *Flow) moldau.Timestamp {
 	highest := moldau.NoTimestamp
-	for _, sink := range s.writers[p.Topic].sinks {
+	for sink, isActive := range s.writers[p.Topic].sinks {
 		end := s.upstream[sink.String()].end
 		if sink.mayChangeTimestampsFor(source) {
 			end.watermark = min(end.watermark, p.entries.get(producerEntryPrefix+ordinaryProducers))
 		}
-		if end.isLimited {
+		if isActive && end.isLimited {
 			highest = max(highest, end.watermark)
 		}
 	}

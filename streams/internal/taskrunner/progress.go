@@ -33,7 +33,7 @@ type progressSnapshot struct {
 	sinks            map[*Sink]sinkProgress      // the watermarks that the writing tasks have committed
 	deadLetters      deadLetterProgress          // zero unless Instance.deadLetterSink is set
 	upstream         map[string]upstreamProgress // of other applications that write our input
-	writers          map[string]topicWriters     // by input topic
+	writers          map[string]topicWriters     // by input topic, if a header was read in it
 	highestEntries   map[int]entries             // by sub-topology, the maximum of each metadata entry
 	cuts             []cutProgress               // newest first
 	// laneFloors has, for each lane of a repartition topic, the lowest timestamp that its writer
@@ -65,8 +65,6 @@ type partitionProgress struct {
 	advancedTo moldau.Timestamp // the watermark that Config.AdvanceWhenIdle had reached by then
 	quiet      time.Duration    // how long it has had no records, including before a bounded run
 	idle       bool             // it has ended or timed out, and does not hold back the watermark
-	// lacksWriters is set if its committed time ignores an application that writes its topic.
-	lacksWriters bool
 	// upstreamLimit bounds the watermark even while the partition is idle: an application that writes it has
 	// got only that far. It is maxTimestamp if there is no such bound.
 	upstreamLimit moldau.Timestamp

@@ -51,6 +51,10 @@ type progressPoller struct {
 	logStartsAt time.Time        // when the log start offsets were last fetched
 	discovery   patternDiscovery
 	search      writerSearch
+	stalls      map[string]writerStall // by topic and writer
+	// deniedGroups and deniedInputs have the recent denials, by application and by list of topics.
+	deniedGroups map[string]denial
+	deniedInputs map[string]denial
 	// A task merges its inputs by timestamp, so a record waits while another input may still
 	// deliver an earlier one. A cut limits that wait. It is the input that existed at one moment,
 	// and its records do not wait for those that were appended later. A busy partition is never
@@ -66,11 +70,16 @@ func (pp *progressPoller) init(i *Instance) {
 	pp.instance = i
 	pp.wake = env.NewSignal()
 	pp.committed = env.NewSignal()
+	pp.deniedGroups = make(map[string]denial)
+	pp.deniedInputs = make(map[string]denial)
 }
 
 // run polls until ctx is done, or until a bounded run is complete.
 func (pp *progressPoller) run(ctx context.Context) error {
 	i := pp.instance
+	ctx, cancel := context.WithCancel(ctx)
+	defer pp.awaitSearch()
+	defer cancel()
 	// Polls repeat many times a second, so a permanent error is logged once until a poll succeeds.
 	logged := false
 	reporter := runReporter{instance: i}
@@ -177,7 +186,7 @@ func (pp *progressPoller) poll(ctx context.Context, now func() time.Time) error 
 	if previous == nil { // the first poll decides which bounded run the instance joins
 		pp.instance.warnIfResumedRunOmitsInput(snapshot)
 	}
-	pp.instance.logNewWriters(previous, snapshot)
+	pp.logStalledWriters(snapshot)
 	if previous == nil || !snapshot.hasSameProgress(previous) {
 		pp.changedAt = snapshot.at
 	}
@@ -246,11 +255,10 @@ func (pp *progressPoller) fetchSnapshot(ctx context.Context, now time.Time) (*pr
 	if err != nil {
 		return nil, err
 	}
-	// Later timestamps lie in the future, and are not trusted as a sign of progress.
-	futureThreshold := pp.instance.config.futureThreshold(moldau.Timestamp(now.UnixMilli()))
-	pp.searchWriters(ctx, now, offsets)
-	writers := pp.collectWriters(sources, offsets)
-	upstream := pp.fetchUpstreamProgress(ctx, offsets, writers, futureThreshold)
+	writers := writersIn(offsets)
+	searchedAt := pp.searchWriters(ctx, now, slices.Collect(maps.Keys(writers)))
+	pp.search.addFoundWriters(writers, searchedAt)
+	upstream := pp.fetchUpstreamProgress(ctx, offsets, writers, now)
 	previous := pp.latest.Load()
 	if now.Sub(pp.logStartsAt) >= logStartInterval {
 		previous = nil // fetch the log start offsets too
@@ -263,7 +271,8 @@ func (pp *progressPoller) fetchSnapshot(ctx context.Context, now time.Time) (*pr
 		pp.logStartsAt = now
 	}
 	snapshot := newProgressSnapshot(now, sources, offsets, bounds)
-	snapshot.futureThreshold = futureThreshold
+	// Later timestamps lie in the future, and are not trusted as a sign of progress.
+	snapshot.futureThreshold = i.config.futureThreshold(moldau.Timestamp(now.UnixMilli()))
 	snapshot.upstream = upstream
 	snapshot.writers = writers
 	snapshot.topologyVersion = version

@@ -44,10 +44,11 @@ type sourceClock struct {
 	config    *Config
 	producers []*producerTime
 	current   *producerTime // that the records of the current batch advance; nil until it is known
-	// idleWriters has the watermarks at which upstream applications were removed from producers, by the
-	// names of their entries.
-	idleWriters      entries
-	omitsIdleWriters bool // the next commit has no room for them
+	// absentWriters has the times that the partition has reached for the writers of its topic that are not
+	// among producers, by the names of their entries.
+	absentWriters      entries
+	omitsAbsentWriters bool // the next commit has no room for them
+	topicHasWriters    bool // a poll has shown a watermark header in some partition of the topic
 	// unknownWriters counts the upstream applications that the restored commit had no room for, and
 	// that have not written since. The time stays at heldAt while there are any.
 	unknownWriters int
@@ -112,8 +113,7 @@ func (p *inputPartition) producer(name string, now moldau.Timestamp) *producerTi
 			lastAt:      now,
 		}
 		if name != ordinaryProducers {
-			found.confirmed = p.clock.idleWriters.get(idleWriterEntry(name))
-			delete(p.clock.idleWriters, idleWriterEntry(name))
+			delete(p.clock.absentWriters, absentWriterEntry(name))
 		}
 		p.clock.producers = append(p.clock.producers, found)
 	}
@@ -149,6 +149,11 @@ func (p *inputPartition) headerlessProducer(now moldau.Timestamp) *producerTime 
 
 func (c *sourceClock) hasOnlyOrdinaryProducers() bool {
 	return len(c.producers) == 1 && c.producers[0].name == ordinaryProducers
+}
+
+// mayHaveUpstreamWriters is false if only ordinary producers are known to write the topic.
+func (c *sourceClock) mayHaveUpstreamWriters() bool {
+	return !c.hasOnlyOrdinaryProducers() || len(c.absentWriters) > 0 || c.topicHasWriters
 }
 
 // partitionTimes are the times of a partition of an input topic, in ascending order.
@@ -230,7 +235,7 @@ func (t *Task) advanceSource(in *Input) {
 		times := in.times()
 		reached := plausibleTime(times.confirmed, times.latest, config.futureThreshold(t.worker.now))
 		in.watermark = max(in.watermark, reached)
-	} else if mayRunAhead && in.clock.hasOnlyOrdinaryProducers() {
+	} else if mayRunAhead && !in.clock.mayHaveUpstreamWriters() {
 		in.watermark = max(in.watermark, in.times().confirmed)
 	}
 }
@@ -253,7 +258,6 @@ func (t *Task) followSource(p *inputPartition, s, caughtUp *progressSnapshot) {
 	if group.wallClockAdvance > 0 && isStillIdle {
 		p.clock.advancedTo = s.sourceWatermarks[p.source.Flow].watermark
 	}
-	t.addMissingWriters(p, s)
 	// A producer is known to be quiet once the task has read all that is readable.
 	if p.position >= progress.LastStable {
 		t.forgetQuietProducers(p, s)
@@ -264,15 +268,15 @@ func (t *Task) followSource(p *inputPartition, s, caughtUp *progressSnapshot) {
 	if caughtUp != nil {
 		t.followUpstream(p, caughtUp)
 	}
+	t.followTopicWriters(p, s)
 }
 
 // followUpstream advances the applications that write p. The task must have processed p up to its end
 // offset in s.
 func (t *Task) followUpstream(p *inputPartition, s *progressSnapshot) {
-	if !t.awaitsFirstRecord(p) {
-		t.followUpstreamSinks(p, s)
-	}
+	t.followUpstreamSinks(p, s)
 	t.releaseStalledDeadLetterWriters(p, s)
+	t.advanceAbsentWriters(p, s)
 }
 
 // The entries in the offset metadata of a partition of an input topic. They hold its
@@ -300,11 +304,11 @@ func (p *inputPartition) addClockEntries(to entries) {
 	}
 	to.setIfKnown(emptySinceEntry, p.clock.emptySince)
 	to.setIfKnown(advancedToEntry, p.clock.advancedTo)
-	if omitted := p.clock.omittedWriters(); omitted > 0 || p.clock.omitsIdleWriters {
+	if omitted := p.clock.omittedWriters(); omitted > 0 || p.clock.omitsAbsentWriters {
 		to[omittedWritersEntry] = moldau.Timestamp(omitted)
 	}
-	if !p.clock.omitsIdleWriters {
-		maps.Copy(to, p.clock.idleWriters)
+	if !p.clock.omitsAbsentWriters {
+		maps.Copy(to, p.clock.absentWriters)
 	}
 	if p.readsAppendTime() {
 		to[appendTimeEntry] = 0 // only its presence counts
@@ -349,9 +353,9 @@ func (t *Task) restoreClock(p *inputPartition, from entries) {
 	isInputOfGroup := func(f *Flow) bool { return f.Sink == nil && f.Group == p.source.Flow.Group }
 	p.clock.alone = t.worker.instance.countPartitionsOf(isInputOfGroup) == 1
 	_, p.clock.hasAppendTime = from[appendTimeEntry]
-	p.clock.idleWriters = make(entries)
-	for hash, at := range from.withPrefix(idleWriterEntryPrefix) {
-		p.clock.idleWriters[idleWriterEntryPrefix+hash] = at
+	p.clock.absentWriters = make(entries)
+	for hash, at := range from.withPrefix(absentWriterEntryPrefix) {
+		p.clock.absentWriters[absentWriterEntryPrefix+hash] = at
 	}
 	for name, at := range from.withPrefix(producerEntryPrefix) {
 		if sink, ok := parseUpstreamSink(name); ok {
@@ -390,7 +394,7 @@ func (t *Task) restoreClock(p *inputPartition, from entries) {
 		ordinary.run = jumpRun{start: from.get(jumpStartEntry), records: int64(from[jumpRecordsEntry])}
 	}
 	if s := t.worker.instance.poller.latest.Load(); s != nil {
-		t.addMissingWriters(p, s)
+		_, p.clock.topicHasWriters = s.writers[p.queue.Topic]
 	}
 }
 
@@ -438,9 +442,6 @@ type groupProgress struct {
 // eventTime returns the time of a partition of an input topic, without and with a jump by its last
 // record.
 func (p partitionProgress) eventTime(futureThreshold moldau.Timestamp) (at, jump moldau.Timestamp) {
-	if p.lacksWriters {
-		return moldau.NoTimestamp, moldau.NoTimestamp
-	}
 	times := committedTimes(p.entries, p.time)
 	if p.offset < p.LastStable { // the unread records will confirm the last one or not
 		return times.confirmed, times.confirmed

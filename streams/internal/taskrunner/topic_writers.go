@@ -1,181 +1,257 @@
 package taskrunner
 
 import (
+	"errors"
 	"maps"
 	"slices"
-	"strings"
+	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
-// An upstream application may write to any partition of its output topic at any time, so it is a producer
-// of all of them, whether it has written there or not (docs/adr/0088):
-//  1. Each poll collects the writers of a topic from the offsets of all its partitions, and from the
-//     search of the other groups (writer_search.go).
-//  2. A task adds those that its partition lacks. Until it has committed that, the partition has no time.
-//  3. The task removes a writer that has been idle, and commits the watermark at which it did so. It adds
-//     that writer again when it has more to write.
+// An upstream application may write to any partition of its output topic at any time (docs/adr/0088). It is
+// a producer of a partition from its first header there until it has been idle. It is active in a topic
+// while it is a producer of any partition. The search (writer_search.go) finds the inactive writers.
+//
+// A writer that is absent from a partition's producers never advances that partition, but may limit it:
+//  1. Each poll tells from which time the writer may have records beyond the end offsets.
+//  2. A task that has read the partition up to there commits that time.
+//  3. The committed time limits the watermark if the writer has advanced since, or is expected to write. An
+//     active writer is expected to unless it has nothing left to write. An inactive one is only while its
+//     group has members and unprocessed input.
 
 const (
-	// idleWriterEntryPrefix and the hash of a writer's name are the entry for step 3.
-	idleWriterEntryPrefix = partitionEntryPrefix + "z"
+	// absentWriterEntryPrefix and the hash of a writer's name are the entry for step 2.
+	absentWriterEntryPrefix = partitionEntryPrefix + "z"
 	// appendTimeEntry marks a partition whose last batch had the broker's timestamps.
 	appendTimeEntry = partitionEntryPrefix + "t"
-	// maxIdleWriters is the number of those entries from which a task drops the ones of unknown writers.
-	maxIdleWriters = 8
 )
 
-// idleWriterEntry keeps the short name of a writer of dead letters, which no search would find again.
-func idleWriterEntry(name string) string {
+// absentWriterEntry keeps the short name of a writer of dead letters, which no search would find again.
+func absentWriterEntry(name string) string {
 	if isDeadLetterWriter(name) {
-		return idleWriterEntryPrefix + name
+		return absentWriterEntryPrefix + name
 	}
-	return hashedEntry(idleWriterEntryPrefix, name)
+	return hashedEntry(absentWriterEntryPrefix, name)
 }
 
-// topicWriters has the upstream sinks that count in all partitions of an input topic.
+// topicWriters has the applications that write an input topic in which a watermark header was read.
 type topicWriters struct {
-	sinks []upstreamSink
-	// ofDeadLetters has the names of those that have written dead letters to it.
-	ofDeadLetters []string
-	// hasAppendTime is set if the broker replaces the timestamps that are read. No sink counts then.
-	hasAppendTime bool
+	// sinks and ofDeadLetters tell for each writer whether it is active. The latter has their names.
+	sinks         map[upstreamSink]bool
+	ofDeadLetters map[string]bool
+	awaitsSearch  bool
+	hasSearched   bool // a search has succeeded
 }
 
-// collectWriters returns the writers of the input topics, given the offsets of this application.
-func (pp *progressPoller) collectWriters(sources []trackedSource, own []committedOffset) map[string]topicWriters {
+// writersIn returns the writers that the offsets of this application name, by topic. It omits a topic whose
+// timestamps the broker replaces.
+func writersIn(own []committedOffset) map[string]topicWriters {
 	all := make(map[string]topicWriters)
-	for _, source := range sources {
-		for _, id := range source.partitions {
-			if !source.Internal && id.Partition == 0 {
-				all[id.Topic] = topicWriters{sinks: slices.Clone(pp.search.found[topicHash(id.Topic)])}
+	writersOf := func(topic string) topicWriters {
+		if _, exists := all[topic]; !exists {
+			all[topic] = topicWriters{sinks: make(map[upstreamSink]bool), ofDeadLetters: make(map[string]bool)}
+		}
+		return all[topic]
+	}
+	for _, o := range own {
+		for name := range o.entries.withPrefix(absentWriterEntryPrefix) {
+			writers := writersOf(o.Topic)
+			if isDeadLetterWriter(name) && !writers.ofDeadLetters[name] {
+				writers.ofDeadLetters[name] = false
+			}
+		}
+		for name := range o.entries.withPrefix(producerEntryPrefix) {
+			if sink, isSink := parseUpstreamSink(name); isSink {
+				writersOf(o.Topic).sinks[sink] = true
+			} else if isDeadLetterWriter(name) {
+				writersOf(o.Topic).ofDeadLetters[name] = true
 			}
 		}
 	}
 	for _, o := range own {
-		writers, isInput := all[o.Topic]
-		if !isInput {
-			continue
+		if _, hasAppendTime := o.entries[appendTimeEntry]; hasAppendTime {
+			delete(all, o.Topic)
 		}
-		for name := range o.entries.withPrefix(producerEntryPrefix) {
-			sink, isSink := parseUpstreamSink(name)
-			if isSink && !slices.Contains(writers.sinks, sink) {
-				writers.sinks = append(writers.sinks, sink)
-			}
-		}
-		for _, prefix := range []string{producerEntryPrefix, idleWriterEntryPrefix} {
-			for name := range o.entries.withPrefix(prefix) {
-				if isDeadLetterWriter(name) && !slices.Contains(writers.ofDeadLetters, name) {
-					writers.ofDeadLetters = append(writers.ofDeadLetters, name)
-				}
-			}
-		}
-		_, hasAppendTime := o.entries[appendTimeEntry]
-		writers.hasAppendTime = writers.hasAppendTime || hasAppendTime
-		all[o.Topic] = writers
-	}
-	for topic, writers := range all {
-		// The watermark of a writer in a loop waits for this application, so it counts only where it writes.
-		writers.sinks = slices.DeleteFunc(writers.sinks, func(sink upstreamSink) bool {
-			return writers.hasAppendTime || pp.search.inLoop[sink]
-		})
-		all[topic] = writers
 	}
 	return all
 }
 
-// logNewWriters names the applications for which the watermark waits. previous may be nil.
-func (i *Instance) logNewWriters(previous, next *progressSnapshot) {
-	for topic, writers := range next.writers {
-		for _, sink := range writers.sinks {
-			if previous == nil || !slices.Contains(previous.writers[topic].sinks, sink) {
-				i.log("following the watermark of an upstream application", nil,
-					"topic", topic, "upstream", sink.application)
+// addFoundWriters adds the result of the search.
+func (w *writerSearch) addFoundWriters(to map[string]topicWriters, now time.Time) {
+	for topic, writers := range to {
+		for _, sink := range w.found[topicHash(topic)] {
+			if !writers.sinks[sink] {
+				writers.sinks[sink] = false
+			}
+		}
+		writers.awaitsSearch = w.holds(topic, now)
+		writers.hasSearched = w.hasSearched(topic)
+		to[topic] = writers
+	}
+}
+
+// outlookOf returns the time from which a sink may have records beyond the end offsets of s, and whether it
+// is expected to write any.
+func (s *progressSnapshot) outlookOf(sink upstreamSink, isActive bool) (from moldau.Timestamp, isExpected bool) {
+	upstream := s.upstream[sink.String()]
+	if isActive {
+		return max(upstream.watermark, upstream.highestRead), upstream.pending
+	}
+	// Its watermark alone would stop both applications if its input depends on the output of this one.
+	if backlog := s.backlogTime(sink.String()); backlog != maxTimestamp {
+		return max(upstream.watermark, backlog), true
+	}
+	return upstream.watermark, false
+}
+
+// absentWritersLimit returns the limit of step 3 for a partition, or maxTimestamp.
+func (s *progressSnapshot) absentWritersLimit(p partitionProgress) moldau.Timestamp {
+	writers := s.writers[p.Topic]
+	if writers.awaitsSearch {
+		return moldau.NoTimestamp
+	}
+	_, lacksRoom := p.entries[omittedWritersEntry]
+	limit := maxTimestamp
+	for sink, isActive := range writers.sinks {
+		if _, isProducer := p.entries[producerEntryPrefix+sink.String()]; isProducer {
+			continue
+		}
+		from, isExpected := s.outlookOf(sink, isActive)
+		reached, hasEntry := p.entries[absentWriterEntry(sink.String())]
+		if !hasEntry && !lacksRoom { // its records may be further on in the partition
+			return moldau.NoTimestamp
+		}
+		if !hasEntry {
+			reached = from
+		}
+		if isExpected || from > reached {
+			limit = min(limit, reached)
+		}
+	}
+	for name := range writers.ofDeadLetters {
+		limit = min(limit, s.backlogTime(name))
+		if reached, hasEntry := p.entries[absentWriterEntry(name)]; hasEntry {
+			limit = min(limit, reached)
+		}
+	}
+	return limit
+}
+
+// followTopicWriters applies what s says about the writers of the topic of p, wherever the task is in p.
+func (t *Task) followTopicWriters(p *inputPartition, s *progressSnapshot) {
+	c := &p.clock
+	writers, hasWriters := s.writers[p.queue.Topic]
+	c.topicHasWriters = hasWriters
+	count := len(c.producers) + len(c.absentWriters)
+	if p.readsAppendTime() {
+		c.producers = slices.DeleteFunc(c.producers, func(t *producerTime) bool { return t.name != ordinaryProducers })
+		clear(c.absentWriters)
+	}
+	if writers.hasSearched {
+		exists := make(map[string]bool)
+		for name := range s.upstream {
+			exists[absentWriterEntry(name)] = true
+		}
+		maps.DeleteFunc(c.absentWriters, func(entry string, _ moldau.Timestamp) bool { return !exists[entry] })
+	}
+	t.commitNeeded = t.commitNeeded || len(c.producers)+len(c.absentWriters) < count
+	for name := range writers.ofDeadLetters {
+		reached, hasEntry := c.absentWriters[absentWriterEntry(name)]
+		if limit := c.deadLetterLimit(name, s); limit != maxTimestamp && (!hasEntry || limit < reached) {
+			t.setAbsentWriter(p, name, limit) // it lasts until the task has read the resulting dead letters
+		}
+	}
+}
+
+// advanceAbsentWriters is step 2. The task must have processed p up to its end offset in s.
+func (t *Task) advanceAbsentWriters(p *inputPartition, s *progressSnapshot) {
+	writers := s.writers[p.queue.Topic]
+	if writers.awaitsSearch {
+		return
+	}
+	for sink, isActive := range writers.sinks {
+		from, _ := s.outlookOf(sink, isActive)
+		reached := p.clock.absentWriters.get(absentWriterEntry(sink.String()))
+		t.setAbsentWriter(p, sink.String(), max(from, reached))
+	}
+	for name := range writers.ofDeadLetters {
+		if _, hasEntry := p.clock.absentWriters[absentWriterEntry(name)]; hasEntry {
+			t.setAbsentWriter(p, name, p.clock.deadLetterLimit(name, s))
+		}
+	}
+}
+
+// setAbsentWriter does nothing if the writer is a producer of p.
+func (t *Task) setAbsentWriter(p *inputPartition, name string, reached moldau.Timestamp) {
+	entry := absentWriterEntry(name)
+	before, hasEntry := p.clock.absentWriters[entry]
+	isUnchanged := hasEntry && before == reached
+	if isUnchanged || p.clock.findProducer(name) != nil || p.readsAppendTime() {
+		return
+	}
+	p.clock.absentWriters[entry] = reached
+	t.commitNeeded = true
+}
+
+// hasUnpolledWriters reports whether the committed entries of a poll lack an absent writer of the partition.
+func (c *sourceClock) hasUnpolledWriters(polled entries) bool {
+	for entry := range c.absentWriters {
+		if _, isPolled := polled[entry]; !isPolled {
+			return !c.omitsAbsentWriters
+		}
+	}
+	return false
+}
+
+// stalledWriterLogInterval is how long a writer holds the watermark at one time before that is logged, and
+// logged again.
+const stalledWriterLogInterval = 5 * time.Minute
+
+var errStalledWriter = errors.New("it has more to write, or its group cannot be read; run that application, allow " +
+	"this one to describe its group and inputs, or delete the group if the application is retired")
+
+// writerStall describes a writer that is expected to write, and does not advance.
+type writerStall struct {
+	at    moldau.Timestamp
+	since time.Time // when it was first seen there, or last logged
+}
+
+// logStalledWriters names the groups that have held the watermark for long.
+func (pp *progressPoller) logStalledWriters(s *progressSnapshot) {
+	stalls := make(map[string]writerStall)
+	observe := func(topic, name, group string, at moldau.Timestamp) {
+		key := topic + " " + name
+		stall, wasExpected := pp.stalls[key]
+		if !wasExpected || stall.at != at {
+			stall = writerStall{at: at, since: s.at}
+		}
+		if s.at.Sub(stall.since) >= stalledWriterLogInterval {
+			stall.since = s.at
+			pp.instance.log("an upstream application holds the watermark", errStalledWriter,
+				"topic", topic, "upstream", group)
+		}
+		stalls[key] = stall
+	}
+	for topic, writers := range s.writers {
+		for sink, isActive := range writers.sinks {
+			if from, isExpected := s.outlookOf(sink, isActive); isExpected {
+				observe(topic, sink.String(), sink.application, from)
+			}
+		}
+		for name := range writers.ofDeadLetters {
+			if from := s.backlogTime(name); from != maxTimestamp {
+				observe(topic, name, pp.search.byDeadLetterName[name], from)
 			}
 		}
 	}
-}
-
-// missingWriters returns the writers that must be added to a partition of source. find returns an entry of
-// that partition.
-func (s *progressSnapshot) missingWriters(
-	topic string, source *Flow, find func(name string) (moldau.Timestamp, bool),
-) (missing []upstreamSink) {
-	for _, sink := range s.writers[topic].sinks {
-		name := sink.String()
-		upstream := s.upstream[name]
-		if _, isPresent := find(producerEntryPrefix + name); isPresent {
-			continue
-		}
-		if reached, wasIdle := find(idleWriterEntry(name)); wasIdle && !upstream.hasOutputBeyond(reached) {
-			continue
-		}
-		// Only the writer's group could tell that a partition without its records need not be awaited.
-		if upstream.isDenied && sink.mayChangeTimestampsFor(source) {
-			continue
-		}
-		missing = append(missing, sink)
-	}
-	return missing
-}
-
-// lacksWriters reports whether the task of p has yet to commit a writer of its topic.
-func (s *progressSnapshot) lacksWriters(p partitionProgress, source *Flow) bool {
-	if _, isIncomplete := p.entries[omittedWritersEntry]; isIncomplete {
-		return false
-	}
-	find := func(name string) (moldau.Timestamp, bool) {
-		at, ok := p.entries[name]
-		return at, ok
-	}
-	return len(s.missingWriters(p.Topic, source, find)) > 0
-}
-
-// addMissingWriters makes the writers of the topic producers of p.
-func (t *Task) addMissingWriters(p *inputPartition, s *progressSnapshot) {
-	writers := s.writers[p.queue.Topic]
-	hasNoRecord := p.time == moldau.NoTimestamp
-	if p.readsAppendTime() || (writers.hasAppendTime && hasNoRecord) {
-		isApplication := func(producer *producerTime) bool { return producer.name != ordinaryProducers }
-		if slices.ContainsFunc(p.clock.producers, isApplication) {
-			p.clock.producers = slices.DeleteFunc(p.clock.producers, isApplication)
-			t.commitNeeded = true
-		}
-		return
-	}
-	find := func(name string) (moldau.Timestamp, bool) {
-		at, wasIdle := p.clock.idleWriters[name]
-		isNamed := func(producer *producerTime) bool { return producerEntryPrefix+producer.name == name }
-		return at, wasIdle || slices.ContainsFunc(p.clock.producers, isNamed)
-	}
-	for _, sink := range s.missingWriters(p.queue.Topic, p.source.Flow, find) {
-		p.upstreamProducer(sink, t.worker.now)
-		if hasNoRecord {
-			p.clock.markEmpty(t.worker.now)
-		}
-		t.commitNeeded = true
-	}
-	t.addLaggingDeadLetterWriters(p, s)
-	if len(p.clock.idleWriters) > maxIdleWriters {
-		maps.DeleteFunc(p.clock.idleWriters, func(entry string, _ moldau.Timestamp) bool {
-			isWriter := func(sink upstreamSink) bool { return idleWriterEntry(sink.String()) == entry }
-			_, writesDeadLetters := s.upstream[strings.TrimPrefix(entry, idleWriterEntryPrefix)]
-			return !writesDeadLetters && !slices.ContainsFunc(writers.sinks, isWriter)
-		})
-	}
+	pp.stalls = stalls
 }
 
 // readsAppendTime reports whether the timestamps of p are the broker's, which are in order.
 func (p *inputPartition) readsAppendTime() bool {
 	return p.clock.hasAppendTime && !p.source.Flow.ExtractsTimestamps
-}
-
-// awaitsFirstRecord reports whether p has had no record, and is not idle yet. Its first producer may then
-// be an ordinary one, so it must not follow the upstream applications.
-func (t *Task) awaitsFirstRecord(p *inputPartition) bool {
-	empty := saturate.Millis(t.worker.now - p.clock.emptySince)
-	return p.time == moldau.NoTimestamp && empty < p.clock.config.IdleTimeout
 }
 
 // forgetQuietProducers removes the producers that have been quiet for the idle timeout, and that hold
@@ -214,7 +290,7 @@ func (t *Task) forgetQuietProducers(p *inputPartition, s *progressSnapshot) {
 			isIdle = producer.heardAt < lastHeardAt && isQuietAt(producer, lastHeardAt)
 		}
 		if isIdle {
-			c.idleWriters[idleWriterEntry(producer.name)] = producer.confirmed
+			c.absentWriters[absentWriterEntry(producer.name)] = producer.confirmed
 		}
 		return isIdle
 	})

@@ -5,6 +5,7 @@ import (
 	"hash/crc32"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -21,11 +22,13 @@ import (
 type upstreamProgress struct {
 	watermark moldau.Timestamp // NoTimestamp if it is unavailable; record headers carry it too
 	end       upstreamEnd
-	backlog   deadLetterBacklog // only for a writer of dead letters, which has no watermark here
+	// highestRead is the highest watermark that a task has read. It must not advance other partitions,
+	// because those of a mirrored topic lag independently.
+	highestRead moldau.Timestamp
+	backlog     writerBacklog // only for an inactive writer, or one of dead letters
 	// pending is set unless the application is known to have nothing left to write. Its silence then
 	// is no idle time, because it may be down, restoring, or holding records in open windows.
-	pending  bool
-	isDenied bool // this application may not describe its group
+	pending bool
 	// advancedAt is the time of the last poll that found a higher watermark than the one before it.
 	advancedAt time.Time
 
@@ -63,9 +66,10 @@ const (
 )
 
 // upstreamPoll follows the applications upstream of this one during one poll. A denied request
-// repeats with each poll, so only the first of any kind is logged.
+// is repeated, so only the first of any kind is logged.
 type upstreamPoll struct {
 	*progressPoller
+	at              time.Time
 	futureThreshold moldau.Timestamp            // the latest timestamp that is not in the future
 	sinks           map[string]upstreamProgress // by the text of the upstreamSink
 	offsets         map[string]upstreamOffsets  // by application
@@ -81,36 +85,37 @@ type upstreamOffsets struct {
 
 // fetchUpstreamProgress returns the progress of the upstream sinks that the given offsets or writers name.
 func (pp *progressPoller) fetchUpstreamProgress(ctx context.Context, own []committedOffset,
-	writers map[string]topicWriters, futureThreshold moldau.Timestamp) map[string]upstreamProgress {
+	writers map[string]topicWriters, now time.Time) map[string]upstreamProgress {
 	poll := upstreamPoll{
 		progressPoller:  pp,
-		futureThreshold: futureThreshold,
+		at:              now,
+		futureThreshold: pp.instance.config.futureThreshold(moldau.Timestamp(now.UnixMilli())),
 		sinks:           make(map[string]upstreamProgress),
 		offsets:         make(map[string]upstreamOffsets),
 	}
-	unread := make(entries) // for the writers that no offset names, whose watermarks no task is behind
+	hasExpired := func(_ string, d denial) bool { return d.hasExpired(now) }
+	maps.DeleteFunc(pp.deniedGroups, hasExpired)
+	maps.DeleteFunc(pp.deniedInputs, hasExpired)
+	deadLetterWriters := pp.search.deadLetterWritersAmong(writers)
+	applications := slices.AppendSeq(writingApplications(own), maps.Values(deadLetterWriters))
 	for _, ofTopic := range writers {
-		for _, sink := range ofTopic.sinks {
-			unread[producerEntryPrefix+sink.String()] = maxTimestamp
+		for sink := range ofTopic.sinks {
+			applications = append(applications, sink.application)
 		}
 	}
-	all := slices.Concat(own, []committedOffset{{entries: unread}})
-	deadLetterWriters := pp.search.deadLetterWritersAmong(writers)
-	applications := slices.AppendSeq(writingApplications(all), maps.Values(deadLetterWriters))
 	slices.Sort(applications)
 	poll.fetchOffsets(ctx, slices.Compact(applications))
-	poll.followWriters(ctx, all, true /* isDirect */)
-	// The writer had committed the watermark of a header before any task read it. It therefore holds
-	// for all partitions, like one that was polled.
-	for _, o := range own {
-		for name, reached := range o.entries.withPrefix(producerEntryPrefix) {
-			if progress, isSink := poll.sinks[name]; isSink {
-				progress.watermark = max(progress.watermark, reached)
-				poll.sinks[name] = progress
-			}
+	poll.followWriters(ctx, own, true /* isDirect */)
+	poll.followInactiveSinks(ctx, writers)
+	poll.followDeadLetterWriters(ctx, deadLetterWriters, writers)
+	for name, progress := range poll.sinks {
+		progress.highestRead = moldau.NoTimestamp
+		entry := producerEntryPrefix + name
+		for _, o := range own {
+			progress.highestRead = max(progress.highestRead, o.entries.get(entry))
 		}
+		poll.sinks[name] = progress
 	}
-	poll.followDeadLetterWriters(ctx, deadLetterWriters)
 	return poll.sinks
 }
 
@@ -157,8 +162,7 @@ func (u *upstreamPoll) progressOf(
 ) upstreamProgress {
 	offsets := u.offsetsOf(ctx, sink.application)
 	if !offsets.isComplete {
-		isDenied := isPermanentError(ctx, offsets.err)
-		return upstreamProgress{watermark: moldau.NoTimestamp, pending: true, isDenied: isDenied}
+		return upstreamProgress{watermark: moldau.NoTimestamp, pending: true}
 	}
 	committed := sink.watermarkIn(offsets.current)
 	inputs := sink.inputsIn(offsets.current)
@@ -223,9 +227,18 @@ func (pp *progressPoller) fetchGroups(ctx context.Context, groups []string) []up
 func (u *upstreamPoll) fetchOffsets(ctx context.Context, applications []string) {
 	limited, cancel := context.WithTimeout(ctx, upstreamTimeout)
 	defer cancel()
-	results := u.fetchGroups(limited, applications)
-	for n, application := range applications {
+	var permitted []string
+	for _, application := range applications {
+		if denied, isDenied := u.deniedGroups[application]; isDenied {
+			u.offsets[application] = upstreamOffsets{err: denied.err}
+		} else {
+			permitted = append(permitted, application)
+		}
+	}
+	results := u.fetchGroups(limited, permitted)
+	for n, application := range permitted {
 		u.offsets[application] = results[n]
+		u.noteDenial(ctx, u.deniedGroups, application, results[n].err)
 		if err := results[n].err; isPermanentError(ctx, err) && !u.loggedUpstream {
 			u.loggedUpstream = true
 			u.instance.log("cannot read the offsets of an upstream application, so its outages cannot be told from "+
@@ -261,13 +274,20 @@ func (u *upstreamPoll) fetchInputs(ctx context.Context, inputs []committedOffset
 	}
 	committed := make(map[moldau.TopicPartition]moldau.Offset, len(inputs))
 	var partitions []moldau.TopicPartition
+	topics := make(map[string]bool)
 	for _, o := range inputs {
+		topics[o.Topic] = true
 		committed[o.TopicPartition] = o.Offset
 		partitions = append(partitions, o.TopicPartition)
+	}
+	topicList := strings.Join(slices.Sorted(maps.Keys(topics)), ",")
+	if denied, isDenied := u.deniedInputs[topicList]; isDenied {
+		return upstreamInputs{}, denied.err
 	}
 	limited, cancel := context.WithTimeout(ctx, upstreamTimeout)
 	defer cancel()
 	bounds, err := u.instance.cluster.Bounds(limited, partitions)
+	u.noteDenial(ctx, u.deniedInputs, topicList, err)
 	if isPermanentError(ctx, err) && !u.loggedUpstream {
 		u.loggedUpstream = true
 		u.instance.log("cannot read the end offsets of an upstream application's input, so its outages cannot be "+

@@ -37,7 +37,7 @@ func TestUnreachableWritersShareOneDeadline(t *testing.T) {
 	}
 	c := &deadlineCluster{Cluster: memory.New()}
 	own := []committedOffset{{entries: named}, {entries: named}}
-	sinks := New(c, &Plan{}, Config{}).poller.fetchUpstreamProgress(t.Context(), own, nil /* writers */, maxWatermark)
+	sinks := New(c, &Plan{}, Config{}).poller.fetchUpstreamProgress(t.Context(), own, nil /* writers */, time.Now())
 	if len(sinks) != writers || len(c.mu.deadlines) != writers {
 		t.Fatalf("found %d writers with %d requests, want %d", len(sinks), len(c.mu.deadlines), writers)
 	}

@@ -1,7 +1,9 @@
 package taskrunner
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -12,25 +14,27 @@ import (
 )
 
 // A watermark header reveals an upstream application only when its first record is read, which may be
-// too late. Each task therefore also names its output topics in its offset metadata, and the poller
-// searches the offsets of the groups that it may describe. The first search is part of the first poll, so
-// no watermark advances before it. A search that fails or is denied leaves the reader with the headers.
+// too late. Each task therefore also names its output topics in its offset metadata. Once the offsets of
+// a reader show a header in a topic, its poller searches the groups that it may describe for the other
+// writers of that topic. The topic's watermark waits for the first such search. A search runs in the
+// background and has no deadline, because canceling a request closes a connection that others share.
 
 const (
-	// searchInterval is the time between two lists of all groups. It is longer on a cluster with more
-	// than listedGroupsPerSecond groups for each of its seconds.
+	// searchInterval is the time between two searches. It is longer on a cluster with more than
+	// listedGroupsPerSecond groups for each of its seconds, and while no task commits anything new.
 	searchInterval        = 5 * time.Second
+	idleSearchInterval    = time.Minute
 	listedGroupsPerSecond = 200
-	// maxGroupsWithoutUpstream is the number of groups beyond which only an application that has read a
-	// watermark header inspects them.
-	maxGroupsWithoutUpstream = 1000
-	// The first search inspects all groups. A later one inspects the new ones and on average
-	// repeatedInspections others, but at most maxInspections.
-	repeatedInspections = 4
-	maxInspections      = 64
-	// A later search and the requests for the writers' offsets must fit in maxObservationGap.
-	firstSearchTimeout = 3 * time.Second
-	searchTimeout      = 400 * time.Millisecond
+	// minSearchRetryDelay is the delay after a failed search. It doubles up to idleSearchInterval.
+	minSearchRetryDelay = 250 * time.Millisecond
+	// maxSearchHold is how long the watermark of a topic waits for a search that fails or does not end.
+	maxSearchHold = 30 * time.Second
+	// deniedSearchDelay is the time before a search repeats a denied request, which the broker may log.
+	deniedSearchDelay = time.Hour
+	// A search inspects the new groups, and on average repeatedInspections others, but at most
+	// maxRepeatedInspections.
+	repeatedInspections    = 4
+	maxRepeatedInspections = 64
 )
 
 // outputEntryPrefix and the hash of an output topic name the entry that has the topic's sink: its ID, and
@@ -60,152 +64,226 @@ func (t *Task) addOutputEntries() {
 
 // writerSearch is the poller's knowledge of the other groups.
 type writerSearch struct {
-	groups      map[string]*listedGroup
-	nextAt      time.Time
-	hasSearched bool
-	isSkipped   bool // because of maxGroupsWithoutUpstream
-	// found has the sinks that write each topic, by its hash. inLoop has those whose input depends on
-	// the output of this application.
-	found  map[string][]upstreamSink
-	inLoop map[upstreamSink]bool
+	searchResult // of the last search
+	// topics has the input topics in which a header was read.
+	topics     map[string]searchedTopic
+	running    chan searchResult // nil unless a search is running
+	startedAt  time.Time         // of the last search
+	started    int               // the number of searches so far
+	succeeded  int               // the number of the last one that has not failed
+	retryDelay time.Duration     // zero unless the last search has failed
+}
+
+type searchedTopic struct {
+	firstSearch int // the number of the first search that starts after the header
+	heldUntil   time.Time
+}
+
+// searchResult is immutable once its search has ended.
+type searchResult struct {
+	groups map[string]listedGroup
+	// found has the sinks that write each topic, by its hash.
+	found map[string][]upstreamSink
 	// byDeadLetterName has each group under the name that it would have in the header of a dead letter.
 	byDeadLetterName map[string]string
+	err              error // the first failure, other than the denial of a group's offsets
+	isDenied         bool  // the groups may not be listed
 }
 
 type listedGroup struct {
-	listedAt  time.Time // for the first time
-	inspectAt time.Time
-	outputs   []groupOutput
+	listedAt  time.Time               // for the first time
+	inspectAt time.Time               // zero until it has been inspected
+	outputs   map[string]upstreamSink // by the hash of the topic
 }
 
-// groupOutput is an output topic of another application. Topics are given by their hashes.
-type groupOutput struct {
-	topic  string
-	sink   upstreamSink
-	inputs []string
-	// hasReadUs is set if the sink has got records of this application, whose output topics may be chosen
-	// per record.
-	hasReadUs bool
-}
-
-// searchWriters updates pp.search if that is due. own are the offsets of this application.
-func (pp *progressPoller) searchWriters(ctx context.Context, now time.Time, own []committedOffset) {
-	search := &pp.search
-	hasUpstream := len(writingApplications(own)) > 0
-	if now.Before(search.nextAt) && !(search.isSkipped && hasUpstream) {
-		return
+// searchWriters starts a search if one is due, and takes over the result of one that has ended. topics are
+// those in which a header was read. It returns the current time, because it may wait.
+func (pp *progressPoller) searchWriters(ctx context.Context, now time.Time, topics []string) time.Time {
+	w := &pp.search
+	w.setTopics(topics, now)
+	pp.advanceSearch(ctx, now)
+	if pp.instance.manual { // no goroutine may outlive the call
+		pp.awaitSearch()
+		return now
 	}
-	timeout := searchTimeout
-	if search.nextAt.IsZero() || (search.isSkipped && hasUpstream) {
-		timeout = firstSearchTimeout
-	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	names, err := pp.instance.cluster.Groups(ctx)
-	interval := max(searchInterval, time.Duration(len(names))*time.Second/listedGroupsPerSecond)
-	search.nextAt = now.Add(interval)
-	search.isSkipped = !search.hasSearched && !hasUpstream && len(names) > maxGroupsWithoutUpstream
-	if err != nil {
-		return
-	}
-	search.byDeadLetterName = make(map[string]string, len(names))
-	for _, name := range names {
-		search.byDeadLetterName[deadLetterWriterName(name)] = name
-	}
-	if search.isSkipped {
-		return
-	}
-	application := pp.instance.config.Application
-	search.setGroups(slices.DeleteFunc(names, func(name string) bool { return name == application }), now)
-	due := search.dueGroups(now)
-	period := interval * time.Duration(len(search.groups)) / repeatedInspections
-	for n, offsets := range pp.fetchGroups(ctx, due) {
-		group := search.groups[due[n]]
-		if offsets.err != nil && !isPermanentError(ctx, offsets.err) {
-			continue
+	// A bounded run could end before the search, and would then close no windows.
+	isHeld := func(topic string) bool { return w.holds(topic, now) }
+	for pp.instance.config.Bounded && slices.ContainsFunc(topics, isHeld) {
+		select {
+		case <-ctx.Done():
+			return now
+		case result := <-w.running:
+			pp.endSearch(result)
+		case <-time.After(minSearchRetryDelay):
 		}
-		group.inspectAt = now.Add(period)
-		if offsets.err == nil && (offsets.isEmpty || !offsets.isComplete) { // it may be starting
+		now = pp.instance.now()
+		pp.advanceSearch(ctx, now)
+	}
+	return now
+}
+
+func (w *writerSearch) setTopics(names []string, now time.Time) {
+	topics := make(map[string]searchedTopic, len(names))
+	for _, name := range names {
+		topic, isKnown := w.topics[name]
+		if !isKnown {
+			topic = searchedTopic{firstSearch: w.started + 1, heldUntil: now.Add(maxSearchHold)}
+		}
+		topics[name] = topic
+	}
+	w.topics = topics
+}
+
+// hasSearched reports whether a search has succeeded since the first header of a topic.
+func (w *writerSearch) hasSearched(topic string) bool {
+	return w.succeeded >= w.topics[topic].firstSearch
+}
+
+// holds reports whether the watermark of a topic waits for a search.
+func (w *writerSearch) holds(topic string, now time.Time) bool {
+	return !w.hasSearched(topic) && !w.isDenied && now.Before(w.topics[topic].heldUntil)
+}
+
+func (pp *progressPoller) advanceSearch(ctx context.Context, now time.Time) {
+	w := &pp.search
+	select {
+	case result := <-w.running:
+		pp.endSearch(result)
+	default:
+	}
+	if w.running != nil || len(w.topics) == 0 || now.Sub(w.startedAt) < pp.searchDelay() {
+		return
+	}
+	running := make(chan searchResult, 1)
+	w.running = running
+	w.startedAt = now
+	w.started++
+	known := w.groups
+	go func() { running <- pp.searchGroups(ctx, known, now) }() // awaitSearch waits for it
+}
+
+// searchDelay returns the time from the start of the last search to that of the next.
+func (pp *progressPoller) searchDelay() time.Duration {
+	w := &pp.search
+	if w.isDenied {
+		return deniedSearchDelay
+	}
+	if w.err != nil {
+		return w.retryDelay
+	}
+	for topic := range w.topics {
+		if !w.hasSearched(topic) {
+			return 0
+		}
+	}
+	interval := searchIntervalFor(len(w.groups))
+	if pp.changedAt.Before(w.startedAt) {
+		return max(interval, idleSearchInterval)
+	}
+	return interval
+}
+
+func searchIntervalFor(groups int) time.Duration {
+	return max(searchInterval, time.Duration(groups)*time.Second/listedGroupsPerSecond)
+}
+
+// awaitSearch waits for the end of a search that is running.
+func (pp *progressPoller) awaitSearch() {
+	if running := pp.search.running; running != nil {
+		pp.endSearch(<-running)
+	}
+}
+
+func (pp *progressPoller) endSearch(result searchResult) {
+	w := &pp.search
+	if result.err != nil && w.err == nil && !errors.Is(result.err, context.Canceled) {
+		pp.instance.log("cannot search all groups for the applications that write the input, so the records of "+
+			"one that is missed may be late; the search is repeated", result.err)
+	}
+	w.running = nil
+	w.searchResult = result
+	if result.err != nil {
+		w.retryDelay = min(max(2*w.retryDelay, minSearchRetryDelay), idleSearchInterval)
+		return
+	}
+	w.retryDelay = 0
+	w.succeeded = w.started
+}
+
+// searchGroups lists the groups and inspects those that are due. It runs concurrently with the polls.
+func (pp *progressPoller) searchGroups(ctx context.Context, known map[string]listedGroup, now time.Time) searchResult {
+	names, err := pp.instance.cluster.Groups(ctx)
+	groups := make(map[string]listedGroup, len(names))
+	result := searchResult{groups: groups, err: err, isDenied: isPermanentError(ctx, err)}
+	if err != nil { // the list may be incomplete
+		maps.Copy(groups, known)
+	}
+	for _, name := range names {
+		group := known[name]
+		group.listedAt = cmp.Or(group.listedAt, now)
+		groups[name] = group
+	}
+	delete(groups, pp.instance.config.Application)
+	due := dueGroups(groups, now)
+	period := searchIntervalFor(len(groups)) * time.Duration(len(groups)) / repeatedInspections
+	for n, offsets := range pp.fetchGroups(ctx, due) {
+		group := groups[due[n]]
+		switch {
+		case isPermanentError(ctx, offsets.err):
+			group.inspectAt = now.Add(deniedSearchDelay)
+		case offsets.err != nil:
+			result.err = cmp.Or(result.err, offsets.err)
+		case offsets.isEmpty || !offsets.isComplete: // it may be starting
 			group.inspectAt = now.Add(min(period, now.Sub(group.listedAt)))
+		default:
+			group.inspectAt = now.Add(period)
 		}
 		if offsets.isComplete {
-			group.outputs = outputsIn(offsets.current, due[n], application)
+			group.outputs = outputsIn(offsets.current, due[n])
 		}
+		groups[due[n]] = group
 	}
-	search.hasSearched = true
-	search.indexOutputs(pp.instance.plan)
+	result.indexGroups()
+	return result
 }
 
-func (w *writerSearch) setGroups(names []string, now time.Time) {
-	groups := make(map[string]*listedGroup, len(names))
-	for _, name := range names {
-		groups[name] = w.groups[name]
-		if groups[name] == nil {
-			groups[name] = &listedGroup{listedAt: now}
+// dueGroups returns the groups to inspect.
+func dueGroups(groups map[string]listedGroup, now time.Time) []string {
+	var first, repeated []string
+	for name, group := range groups {
+		if group.inspectAt.IsZero() {
+			first = append(first, name)
+		} else if !group.inspectAt.After(now) {
+			repeated = append(repeated, name)
 		}
 	}
-	w.groups = groups
+	slices.SortFunc(repeated, func(a, b string) int { return groups[a].inspectAt.Compare(groups[b].inspectAt) })
+	return append(first, repeated[:min(len(repeated), maxRepeatedInspections)]...)
 }
 
-// dueGroups returns the groups to inspect, new ones first.
-func (w *writerSearch) dueGroups(now time.Time) (due []string) {
-	for name, group := range w.groups {
-		if !group.inspectAt.After(now) {
-			due = append(due, name)
-		}
-	}
-	if !w.hasSearched {
-		return due
-	}
-	slices.SortFunc(due, func(a, b string) int { return w.groups[a].inspectAt.Compare(w.groups[b].inspectAt) })
-	return due[:min(len(due), maxInspections)]
-}
-
-// outputsIn returns the outputs that the offsets of the application writer name. reader is this one.
-func outputsIn(offsets []committedOffset, writer, reader string) (outputs []groupOutput) {
+// outputsIn returns the sinks that the offsets of an application name, by the hashes of their topics.
+func outputsIn(offsets []committedOffset, application string) map[string]upstreamSink {
 	sinks := make(map[string]upstreamSink)
 	for _, o := range offsets {
 		for topic, value := range o.entries.withPrefix(outputEntryPrefix) {
 			id := fmt.Sprintf("%08x", int64(value>>1))
-			sinks[topic] = upstreamSink{application: writer, id: id, mayBeRetimed: value&1 != 0}
+			sink := upstreamSink{application: application, id: id, mayBeRetimed: value&1 != 0}
+			if len(sink.String()) <= maxWriterNameBytes { // otherwise it counts as an ordinary producer
+				sinks[topic] = sink
+			}
 		}
 	}
-	for topic, sink := range sinks {
-		inputs := sink.inputsIn(offsets)
-		output := groupOutput{topic: topic, sink: sink, hasReadUs: slices.Contains(writingApplications(inputs), reader)}
-		for _, o := range inputs {
-			output.inputs = append(output.inputs, topicHash(o.Topic))
-		}
-		slices.Sort(output.inputs)
-		output.inputs = slices.Compact(output.inputs)
-		outputs = append(outputs, output)
-	}
-	return outputs
+	return sinks
 }
 
-// indexOutputs sets w.found and w.inLoop.
-func (w *writerSearch) indexOutputs(plan *Plan) {
-	w.found = make(map[string][]upstreamSink)
-	var all []groupOutput
-	for _, group := range w.groups {
-		for _, output := range group.outputs {
-			w.found[output.topic] = append(w.found[output.topic], output.sink)
-			all = append(all, output)
-		}
-	}
-	downstream := make(map[string]bool)
-	for topic := range plan.Outputs {
-		downstream[topicHash(topic)] = true
-	}
-	isDownstream := func(topic string) bool { return downstream[topic] }
-	w.inLoop = make(map[upstreamSink]bool)
-	for known := -1; known < len(downstream); {
-		known = len(downstream)
-		for _, output := range all {
-			if output.hasReadUs || slices.ContainsFunc(output.inputs, isDownstream) {
-				downstream[output.topic] = true
-				w.inLoop[output.sink] = true
-			}
+// indexGroups sets r.found and r.byDeadLetterName.
+func (r *searchResult) indexGroups() {
+	r.found = make(map[string][]upstreamSink)
+	r.byDeadLetterName = make(map[string]string, len(r.groups))
+	for name, group := range r.groups {
+		r.byDeadLetterName[deadLetterWriterName(name)] = name
+		for topic, sink := range group.outputs {
+			r.found[topic] = append(r.found[topic], sink)
 		}
 	}
 }
