@@ -296,7 +296,7 @@ func TestOffsetCopiesAreNotAuthorized(t *testing.T) {
 		log := r.captureLog()
 		r.putInEachPartition()
 		r.expectRestart()
-		if !strings.Contains(log.String(), "restored offsets may go unnoticed") {
+		if !strings.Contains(log.String(), mayGoUnnoticed) {
 			t.Errorf("the log has no warning:\n%s", log)
 		}
 		r.instances[0].deniedTopic = ""

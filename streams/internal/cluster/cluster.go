@@ -36,7 +36,7 @@ type Cluster interface {
 	Groups(ctx context.Context) ([]string, error)
 	// CreateTopics creates the topics that do not exist yet.
 	CreateTopics(ctx context.Context, topics []Topic) error
-	// Describe returns a topic's current ID and its tombstone retention.
+	// Describe returns a topic's current ID, its tombstone retention and its replication factor.
 	Describe(ctx context.Context, topic string) (Description, error)
 	// Configs returns the effective configs of topics, by topic and key.
 	Configs(ctx context.Context, topics []string) (map[string]map[string]string, error)
@@ -150,11 +150,12 @@ type Topic struct {
 	Config     map[string]string
 }
 
-// Description has the topic properties that decide whether a reader of a compacted topic can resume
-// from an old position.
+// Description has some properties of a topic. The first two decide whether a reader of a compacted
+// topic can resume from an old position.
 type Description struct {
 	ID                 ident.TopicID // changes when the topic is recreated
 	TombstoneRetention time.Duration // delete.retention.ms; a reader that is away longer may miss deletions
+	Replicas           int16         // of the first partition
 }
 
 // Position is an offset in a partition. Epoch is the leader epoch of the preceding record, or

@@ -109,8 +109,8 @@ func (c *Cluster) Topics(ctx context.Context) ([]string, error) {
 // defaultTombstoneRetention is the broker default of delete.retention.ms.
 const defaultTombstoneRetention = 24 * time.Hour
 
-// Describe fetches a topic's ID and delete.retention.ms. It assumes the default if the client is
-// not authorized to describe configs.
+// Describe fetches a topic's ID, replication factor and delete.retention.ms. It assumes the default
+// retention if the client is not authorized to describe configs.
 func (c *Cluster) Describe(ctx context.Context, topic string) (cluster.Description, error) {
 	d := cluster.Description{TombstoneRetention: defaultTombstoneRetention}
 	resp, err := c.metadata(ctx, []string{topic})
@@ -122,6 +122,9 @@ func (c *Cluster) Describe(ctx context.Context, topic string) (cluster.Descripti
 			return d, err
 		}
 		d.ID = t.TopicID
+		if len(t.Partitions) > 0 {
+			d.Replicas = int16(len(t.Partitions[0].Replicas))
+		}
 	}
 	const key = "delete.retention.ms"
 	r := kmsg.NewPtrDescribeConfigsRequest()

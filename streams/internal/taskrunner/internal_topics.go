@@ -282,6 +282,19 @@ func (i *Instance) createInternalTopic(ctx context.Context, t cluster.Topic) err
 	t.Config = make(map[string]string)
 	maps.Copy(t.Config, defaults)
 	maps.Copy(t.Config, i.wantedConfigs()[t.Name])
+	count, err := i.createIfMissing(ctx, t)
+	if err != nil {
+		return err
+	}
+	if count != t.Partitions {
+		return i.partitionMismatchError(t.Name, count, t.Partitions)
+	}
+	i.setPartitionCount(t.Name, count)
+	return nil
+}
+
+// createIfMissing returns the partition count of t once it exists.
+func (i *Instance) createIfMissing(ctx context.Context, t cluster.Topic) (int32, error) {
 	count, err := i.fetchPartitionCount(ctx, t.Name)
 	for err == nil && count == 0 { // metadata for a new topic can reach the brokers late
 		if err = i.retry(ctx, func() error { return i.cluster.CreateTopics(ctx, []cluster.Topic{t}) }); err != nil {
@@ -292,14 +305,7 @@ func (i *Instance) createInternalTopic(ctx context.Context, t cluster.Topic) err
 			err = backoff(ctx)
 		}
 	}
-	if err != nil {
-		return err
-	}
-	if count != t.Partitions {
-		return i.partitionMismatchError(t.Name, count, t.Partitions)
-	}
-	i.setPartitionCount(t.Name, count)
-	return nil
+	return count, err
 }
 
 func (i *Instance) setPartitionCount(topic string, n int32) {

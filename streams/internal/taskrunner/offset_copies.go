@@ -2,19 +2,13 @@ package taskrunner
 
 import (
 	"cmp"
-	"context"
 	"encoding/binary"
-	"errors"
-	"fmt"
-	"slices"
 	"sync"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/offsetmeta"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/streamstopic"
-	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
 // If a tool restores older offsets together with their metadata, each of them looks as if a task had
@@ -83,61 +77,6 @@ func (c *offsetCopies) find(input moldau.TopicPartition) offsetCopy {
 	value, _ := c.lastRead.Load(input.String())
 	found, _ := value.(offsetCopy)
 	return found
-}
-
-// needsOffsetCopies reports whether restored offsets could escape the checkpoints of the changelogs.
-func (i *Instance) needsOffsetCopies() bool {
-	for n, feedsState := range i.plan.feedsState() {
-		readsRepartitionTopic := slices.ContainsFunc(i.plan.Subs[n].Sources, func(s Source) bool { return s.Internal })
-		if feedsState && (readsRepartitionTopic || !i.config.ExactlyOnce) {
-			return true
-		}
-	}
-	return false
-}
-
-// prepareOffsetCopies creates the topic if it is needed. A topic that exists is used in any case, because
-// an earlier run may have been without transactions. An application whose ACLs do not cover it runs without.
-func (i *Instance) prepareOffsetCopies(ctx context.Context) error {
-	if !slices.Contains(i.plan.feedsState(), true) {
-		return nil
-	}
-	topic := i.offsetCopies.partition.Topic
-	offsets, err := i.fetchAllOffsets(ctx) // first, because another instance may create the topic and commit
-	if err != nil {
-		return err
-	}
-	count, err := i.fetchPartitionCount(ctx, topic)
-	i.offsetCopies.isUsed = count > 0 || i.needsOffsetCopies()
-	if err == nil && count == 0 && i.offsetCopies.isUsed {
-		hadCopy := func(o committedOffset) bool { return o.entries[copyGenerationEntry()] != 0 }
-		if slices.ContainsFunc(decodeOffsets(offsets), hadCopy) {
-			i.log("the copies of the offsets were deleted or not mirrored",
-				errors.New("if older offsets were restored meanwhile, that goes unnoticed"), "topic", topic)
-		}
-		// Segments have only 4 MiB, because a start reads the whole topic and the last one is not compacted.
-		defaults := map[string]string{"segment.bytes": "4194304"}
-		err = i.createInternalTopic(ctx, cluster.Topic{Name: topic, Partitions: 1, Config: defaults})
-	}
-	code := cluster.CodeOf(err)
-	if code != errcode.TopicAuthorizationFailed && code != errcode.PolicyViolation {
-		return err
-	}
-	if i.offsetCopies.isUsed {
-		i.log("cannot keep copies of the offsets, so restored offsets may go unnoticed",
-			fmt.Errorf("%w: create the topic with one partition, and let the application read and write it", err),
-			"topic", topic)
-	}
-	i.offsetCopies.isUsed = false
-	return nil
-}
-
-// offsetCopiesConfigs returns the configs that the topic must have.
-func offsetCopiesConfigs() map[string]string {
-	return map[string]string{
-		"cleanup.policy":        "compact",
-		"min.compaction.lag.ms": "0", // a start reads all records
-	}
 }
 
 // inputCopy is what a task knows about the copy of an input's offset.

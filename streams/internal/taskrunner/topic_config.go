@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/moldau/moldau/internal/proto/errcode"
-	"github.com/moldau/moldau/internal/proto/streamstopic"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
@@ -120,18 +119,14 @@ func checkTopicConfig(key, value string, required map[string]string) error {
 	return nil
 }
 
-// wantedConfigs returns the configs that each internal topic must have, by its full name.
+// wantedConfigs returns the configs that each internal topic must have, by its full name. It omits
+// the topic with the copies of the offsets, which the application can do without.
 func (i *Instance) wantedConfigs() map[string]map[string]string {
 	wanted := make(map[string]map[string]string)
 	for name, required := range i.plan.requiredConfigs() {
 		configs := i.config.TopicConfigs.forTopic(name)
 		maps.Copy(configs, required)
 		wanted[i.topicName(name, true /* internal */)] = configs
-	}
-	if i.offsetCopies.isUsed {
-		configs := i.config.TopicConfigs.forTopic(streamstopic.OffsetCopiesStore + changelogSuffix)
-		maps.Copy(configs, offsetCopiesConfigs())
-		wanted[i.offsetCopies.partition.Topic] = configs
 	}
 	return wanted
 }
@@ -143,6 +138,23 @@ func (i *Instance) updateTopicConfigs(ctx context.Context) error {
 	if len(wanted) == 0 {
 		return nil
 	}
+	current, err := i.setMissingConfigs(ctx, wanted)
+	if err == nil {
+		i.correctUnsafeConfigs(ctx, current)
+	}
+	code := cluster.CodeOf(err)
+	isDenied := code == errcode.TopicAuthorizationFailed || code == errcode.PolicyViolation
+	if isDenied && len(i.config.TopicConfigs) == 0 { // configs that the user has set must take effect
+		i.log("cannot ensure that the configs of the internal topics keep all records", err)
+		return nil
+	}
+	return err
+}
+
+// setMissingConfigs returns the configs that the topics had before. It modifies wanted.
+func (i *Instance) setMissingConfigs(
+	ctx context.Context, wanted map[string]map[string]string,
+) (map[string]map[string]string, error) {
 	var current map[string]map[string]string
 	err := i.retry(ctx, func() (err error) {
 		topics := slices.Sorted(maps.Keys(wanted))
@@ -166,16 +178,7 @@ func (i *Instance) updateTopicConfigs(ctx context.Context) error {
 		}
 		return nil
 	})
-	if err == nil {
-		i.correctUnsafeConfigs(ctx, current)
-	}
-	code := cluster.CodeOf(err)
-	isDenied := code == errcode.TopicAuthorizationFailed || code == errcode.PolicyViolation
-	if isDenied && len(i.config.TopicConfigs) == 0 { // configs that the user has set must take effect
-		i.log("cannot ensure that the configs of the internal topics keep all records", err)
-		return nil
-	}
-	return err
+	return current, err
 }
 
 // correctUnsafeConfigs replaces the values that CheckTopicConfigs would reject, in the configs for

@@ -33,6 +33,9 @@ func (i *Instance) logUnusedTopics(ctx context.Context) {
 			hint = fmt.Errorf("if the topology has changed, use streams.Materialized(%q) to keep its state; %s",
 				store, deletionAdvice)
 		}
+		if topic == i.offsetCopies.partition.Topic {
+			hint = errors.New("it has only copies of offsets, which a topology without changelogs does not need")
+		}
 		i.log("internal topic is no longer used", hint, "topic", topic)
 	}
 }
@@ -66,7 +69,7 @@ func (i *Instance) unusedTopics(ctx context.Context) ([]string, error) {
 
 // usedTopics returns the topics that the plan names.
 func (i *Instance) usedTopics() map[string]bool {
-	used := map[string]bool{i.offsetCopies.partition.Topic: i.offsetCopies.isUsed}
+	used := map[string]bool{i.offsetCopies.partition.Topic: i.plan.hasChangelog()}
 	for _, sub := range i.plan.Subs {
 		for _, source := range sub.Sources {
 			if source.Pattern == nil {

@@ -120,7 +120,7 @@ func (c *Cluster) CreateTopics(ctx context.Context, topics []cluster.Topic) erro
 				continue
 			}
 			c.mu.topicsCreated++
-			d := cluster.Description{TombstoneRetention: tombstoneRetention}
+			d := cluster.Description{TombstoneRetention: tombstoneRetention, Replicas: 1}
 			binary.BigEndian.PutUint64(d.ID[:], uint64(c.mu.topicsCreated))
 			c.mu.described[t.Name] = d
 			c.mu.configs[t.Name] = maps.Clone(t.Config)
