@@ -102,8 +102,9 @@ type Cluster interface {
 
 // BrokerError is an error code in a broker's response.
 type BrokerError struct {
-	Code errcode.Code
-	Op   string // describes the rejected request
+	Code  errcode.Code
+	Op    string // describes the rejected request
+	Topic string // set if one of the topics in a write has caused the error
 }
 
 func (e BrokerError) Error() string { return fmt.Sprintf("%s: %v", e.Op, e.Code) }
@@ -114,6 +115,14 @@ func ErrorFor(code errcode.Code, format string, args ...any) error {
 		return nil
 	}
 	return BrokerError{Code: code, Op: fmt.Sprintf(format, args...)}
+}
+
+// ErrorForTopic is like ErrorFor, and sets BrokerError.Topic.
+func ErrorForTopic(code errcode.Code, topic, format string, args ...any) error {
+	if code == errcode.None {
+		return nil
+	}
+	return BrokerError{Code: code, Op: fmt.Sprintf(format, args...), Topic: topic}
 }
 
 // CodeOf returns the code of the BrokerError in err's chain, or None if there is none.

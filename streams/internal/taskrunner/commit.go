@@ -129,9 +129,7 @@ func (w *Worker) commit() error {
 		t.commitNeeded = false
 		t.onCommitted() // resets the counters of uncommitted work
 	}
-	if err := w.finishOffsetCopies(); err != nil {
-		return err
-	}
+	w.finishOffsetCopies()
 	// A worker that has processed all input commits before the interval ends. The duration of this
 	// commit decides how soon it may do so.
 	w.early.observe(begun, w.instance.now(), &w.instance.config)

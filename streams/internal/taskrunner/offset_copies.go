@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"encoding/binary"
 	"sync"
+	"sync/atomic"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/proto/offsetmeta"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/streamstopic"
@@ -59,17 +61,22 @@ func decodeOffsetCopy(b []byte) offsetCopy {
 
 // offsetCopies is an instance's view of the topic with the copies.
 type offsetCopies struct {
-	partition     moldau.TopicPartition // the topic's only one
-	isUsed        bool                  // set before the goroutines start
-	checking      chan struct{}         // has an element while a check runs
-	checkedMember string                // the member ID at the last check that passed; guarded by checking
-	lastRead      sync.Map              // the offsetCopy of each key, as of that check
-	logRejection  sync.Once
+	partition moldau.TopicPartition // the topic's only one
+	isUsed    bool                  // set before the goroutines start
+
+	checking  chan struct{} // has an element while a check runs
+	lastCheck copiesCheck   // guarded by checking
+	lastRead  sync.Map      // the offsetCopy of each key, as of that check
+
+	hasFailed atomic.Bool // the last write has failed; transactions then omit the copies until a restart
+	queued    sync.Map    // without transactions, the *record.Record of each key that is not yet written
+	wake      env.Signal  // a copy was queued
 }
 
 func (c *offsetCopies) init(application string) {
 	c.partition = moldau.TopicPartition{Topic: ChangelogName(application, streamstopic.OffsetCopiesStore)}
 	c.checking = make(chan struct{}, 1)
+	c.wake = env.NewSignal()
 }
 
 // find returns the zero value if the last check has read no copy of an input's offset.
@@ -133,22 +140,33 @@ func (w *Worker) beginOffsetCopies() {
 			c.isWritten = false
 		}
 	}
-	if w.instance.config.ExactlyOnce {
-		w.addOffsetCopies()
+	copies := &w.instance.offsetCopies
+	if !w.instance.config.ExactlyOnce || copies.hasFailed.Load() {
+		return
+	}
+	for _, r := range w.takeOffsetCopies() {
+		w.producer.Buffer(copies.partition).Add(r)
 	}
 }
 
-// finishOffsetCopies writes the copies after a commit without a transaction. If a crash prevents that,
-// undoing the commit has the same effect as a crash before it.
-func (w *Worker) finishOffsetCopies() error {
-	if w.instance.config.ExactlyOnce || !w.instance.offsetCopies.isUsed {
-		return nil
+// finishOffsetCopies queues the copies after a commit without a transaction. If a crash keeps them from
+// being written, undoing the commit has the same effect as a crash before it.
+func (w *Worker) finishOffsetCopies() {
+	i := w.instance
+	if i.config.ExactlyOnce {
+		return
 	}
-	w.addOffsetCopies()
-	return w.flush()
+	for _, r := range w.takeOffsetCopies() {
+		i.offsetCopies.queued.Store(string(r.Key), r)
+		i.offsetCopies.wake.Notify()
+	}
+	if i.manual { // there is no writer goroutine
+		i.flushOffsetCopies(w.ctx, optionalRequestTimeout)
+	}
 }
 
-func (w *Worker) addOffsetCopies() {
+// takeOffsetCopies returns the copies that have changed. The caller must write them.
+func (w *Worker) takeOffsetCopies() (records []*record.Record) {
 	i := w.instance
 	for _, t := range w.tasks {
 		for _, in := range t.inputs {
@@ -159,7 +177,7 @@ func (w *Worker) addOffsetCopies() {
 			if !i.config.ExactlyOnce {
 				value.topicID = hashTopicID(in.queue.topicID())
 			}
-			w.producer.Buffer(i.offsetCopies.partition).Add(&record.Record{
+			records = append(records, &record.Record{
 				Timestamp: w.now,
 				Key:       []byte(in.queue.TopicPartition.String()),
 				Value:     value.encode(),
@@ -167,6 +185,7 @@ func (w *Worker) addOffsetCopies() {
 			in.copied.isWritten = true
 		}
 	}
+	return records
 }
 
 // isAheadOf reports whether c is of a later commit than an offset of the given generation, and differs from it.

@@ -108,11 +108,8 @@ func (w *Worker) resendDeadLetter(r *producer.Rejected, cause error) error {
 
 // handleRejected applies the failure handler to a rejected record.
 func (w *Worker) handleRejected(r *producer.Rejected) error {
-	if copies := &w.instance.offsetCopies; r.To == copies.partition { // no result depends on it
-		copies.logRejection.Do(func() {
-			w.instance.log("copy of an offset was rejected, so restored offsets may go unnoticed", r.Err,
-				"topic", r.To.Topic)
-		})
+	if r.To == w.instance.offsetCopies.partition { // no result depends on it
+		w.instance.noteCopiesFailure(r.Err)
 		return nil
 	}
 	err := fmt.Errorf("record of %d bytes with key %.100q: %w", r.Size(), r.Record.Key, r.Err)

@@ -20,7 +20,8 @@ import (
 // that the worker's open tasks keep processing.
 //
 // Tasks that read from the same set of leaders are restored one at a time and share their requests.
-// Different sets proceed independently, so a hung broker delays only the tasks that read from it.
+// Different sets proceed independently, so a hung broker blocks only the tasks that read from it. The
+// leader of the copies of the offsets can delay all tasks, once and for a limited time; see readOffsetCopies.
 type restoreJob struct {
 	ids    []TaskID
 	cancel context.CancelFunc

@@ -13,8 +13,17 @@ import (
 	"github.com/moldau/moldau/streams/internal/store"
 )
 
-// copiesReadTimeout limits how long a broker that does not respond delays the first tasks.
+// copiesReadTimeout limits how long the read of the copies delays the first tasks.
 const copiesReadTimeout = 15 * time.Second
+
+// copiesCheck is the progress of the check for one member ID. A new assignment interrupts the check, and
+// must not start the wait for a hung broker over.
+type copiesCheck struct {
+	member    string
+	waited    time.Duration // for the copies
+	isRead    bool          // or given up
+	hasPassed bool
+}
 
 // checkRestoredOffsets returns an error if offsets that feed state are older than their copies; see
 // offset_copies.go. Tools can set offsets only while the group has no members, so one check for each
@@ -31,30 +40,40 @@ func (i *Instance) checkRestoredOffsets(ctx context.Context) error {
 		return ctx.Err()
 	}
 	member := i.group.Member().ID
-	if member != "" && member == c.checkedMember {
+	check := &c.lastCheck
+	if member == "" || member != check.member {
+		*check = copiesCheck{member: member}
+	}
+	if check.hasPassed {
 		return nil
 	}
-	err := i.readOffsetCopies(ctx)
-	if ctx.Err() != nil {
-		return ctx.Err()
+	if !check.isRead {
+		begun := i.now()
+		err := i.readOffsetCopies(ctx, check.waited)
+		check.waited += i.now().Sub(begun)
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if err != nil {
+			i.log("cannot read all copies of the offsets, so restored offsets may go unnoticed", err,
+				"topic", c.partition.Topic)
+		}
+		check.isRead = true
 	}
-	if err != nil {
-		i.log("cannot read all copies of the offsets, so restored offsets may go unnoticed", err,
-			"topic", c.partition.Topic)
-	}
-	if err := i.compareOffsetsWithCopies(ctx); err != nil {
-		return err
-	}
-	c.checkedMember = member
-	return nil
+	err := i.compareOffsetsWithCopies(ctx)
+	check.hasPassed = err == nil
+	return err
 }
 
 // readOffsetCopies updates offsetCopies.lastRead. The copies are valid, but may be outdated, after an error.
-func (i *Instance) readOffsetCopies(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, copiesReadTimeout)
+// waited is the time that interrupted attempts have taken.
+func (i *Instance) readOffsetCopies(ctx context.Context, waited time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, copiesReadTimeout-waited)
 	defer cancel()
 	p := i.offsetCopies.partition
-	bounds, err := i.fetchBounds(ctx, []moldau.TopicPartition{p})
+	firstRequest, cancelFirst := context.WithTimeout(ctx, copiesRequestTimeout)
+	defer cancelFirst()
+	bounds, err := i.fetchBounds(firstRequest, []moldau.TopicPartition{p})
 	if err != nil {
 		return err
 	}

@@ -35,8 +35,8 @@ type topicWatch struct {
 }
 
 type watchedTopic struct {
-	// isRequired is false for a topic that a pattern matches or that a sink has chosen for a single
-	// record. Its deletion matters only to the requests that use it.
+	// isRequired is false for a topic that a pattern matches, that a sink has chosen for a single
+	// record, or that has the copies of the offsets. Its deletion matters only to the requests that use it.
 	isRequired bool
 	id         ident.TopicID // of an internal topic; others may be recreated
 	misses     int           // consecutive lookups that have found a problem
@@ -173,7 +173,7 @@ func (w *topicWatch) check(topic string) error {
 	if !t.isRequired && len(w.instance.matchPatterns([]string{topic})) > 0 {
 		// A rebalance removes the topic from the tasks' inputs.
 		w.instance.group.RequestRefresh()
-		return deletedTopicError{fmt.Errorf("%w: %s", errPatternTopicDeleted, topic)}
+		return deletedTopicError{fmt.Errorf("%w: %s", errPatternTopicDeleted, topic), topic}
 	}
 	return w.deletionError(topic, t.problem)
 }
@@ -191,15 +191,19 @@ func (w *topicWatch) deletionError(topic, problem string) error {
 	case slices.ContainsFunc(i.changelogs(i.allTasks()), isOfTopic):
 		remedy = "Keep the state directories and start the instances again, which refills the changelog from them"
 	case topic == i.offsetCopies.partition.Topic:
-		remedy = "Start the instances again, which creates it. No state is lost"
+		remedy = "The next start of an instance creates it. No state is lost"
 	case i.isInternal(topic):
 		remedy = fmt.Sprintf("The records that were not read from it are lost. Stop all instances, and process the "+
 			"input again with `moldau streams reset %s`", i.config.Application)
 	}
-	return deletedTopicError{fmt.Errorf("topic %s %s while the application was running. %s", topic, problem, remedy)}
+	err := fmt.Errorf("topic %s %s while the application was running. %s", topic, problem, remedy)
+	return deletedTopicError{err, topic}
 }
 
-type deletedTopicError struct{ error }
+type deletedTopicError struct {
+	error
+	topic string
+}
 
 func (e deletedTopicError) Unwrap() error { return e.error }
 

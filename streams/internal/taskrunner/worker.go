@@ -154,7 +154,8 @@ func (w *Worker) drain() error {
 	if unfinished := w.checkRefillsFinished(err); unfinished != nil {
 		return errors.Join(unfinished, w.discardTasks())
 	}
-	if err != nil && w.ctx.Err() == nil && isResolvedByReprocessing(err) {
+	isHarmless := isResolvedByReprocessing(err) || w.instance.offsetCopies.hasCaused(err)
+	if err != nil && w.ctx.Err() == nil && isHarmless {
 		w.instance.log("final commit was rejected", err)
 		err = nil
 	}
@@ -392,6 +393,9 @@ func (w *Worker) recoverFrom(err error) error {
 	case isAbortable(err):
 		w.instance.log("rolling back to the last commit", w.pacer.explainRollback(err))
 		err = backoff(w.ctx)
+	case w.instance.offsetCopies.hasCaused(err): // the next transactions do without them
+		w.instance.noteCopiesFailure(err)
+		err = nil
 	default:
 		return err
 	}
