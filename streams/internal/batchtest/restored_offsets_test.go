@@ -250,15 +250,9 @@ func TestFailoverWithAtLeastOnceIsNoRestore(t *testing.T) {
 // An earlier version writes no copies, and drops the entry that refers to them.
 func TestSeekUnderAnEarlierVersionIsNoRestore(t *testing.T) {
 	forEachRepartitionedCount(t, func(t *testing.T, r textRun) {
-		restore := r.saveOffsets()
 		r.putInEachPartition()
 		r.settle()
-		restore(func(p moldau.TopicPartition) bool { return isOfInput(p) || p.Topic == "other" })
-		entry := []byte(offsetmeta.CheckpointPrefix + offsetmeta.HashStore("moldau.offsets"))
-		unknown := []byte(offsetmeta.CheckpointPrefix + offsetmeta.HashStore("unknown"))
-		r.cluster.EditOffsets(application, func(o *cluster.Offset) {
-			o.Metadata = offsetmeta.Encode(bytes.ReplaceAll(offsetmeta.Decode(o.Metadata), entry, unknown))
-		})
+		r.seekUnderAnEarlierVersion()
 		r.expectWarningAtRestart(mayBeRestored)
 	})
 }
@@ -475,4 +469,46 @@ func TestOffsetsAreRestoredBehindAnOpenTransaction(t *testing.T) {
 			t.Errorf("got %v, want an error with %q", err, wereRestored)
 		}
 	})
+}
+
+// dropCopyGenerations makes the offsets look like those of an earlier version.
+func (r textRun) dropCopyGenerations() {
+	entry := []byte(offsetmeta.CheckpointPrefix + offsetmeta.HashStore("moldau.offsets"))
+	unknown := []byte(offsetmeta.CheckpointPrefix + offsetmeta.HashStore("unknown"))
+	r.cluster.EditOffsets(application, func(o *cluster.Offset) {
+		o.Metadata = offsetmeta.Encode(bytes.ReplaceAll(offsetmeta.Decode(o.Metadata), entry, unknown))
+	})
+}
+
+func TestOffsetsFromBeforeAnUpgradeAreRestored(t *testing.T) {
+	forEachRepartitionedCount(t, func(t *testing.T, r textRun) {
+		r.dropCopyGenerations()
+		restore := r.saveOffsets()
+		r.expectRestart()
+		r.putInEachPartition()
+		r.settle()
+		restore(isOfInput)
+		r.expectRefusalUntilAccepted()
+	})
+}
+
+// seekUnderAnEarlierVersion moves the offsets of "in" back, and commits them without copies.
+func (r textRun) seekUnderAnEarlierVersion() {
+	r.seek("in", -1)
+	r.accept()
+	i := r.instances[0]
+	i.deniedTopic = offsetCopiesTopic
+	r.restartTwiceWithoutProcessing()
+	i.deniedTopic = ""
+}
+
+// The partitions still end where they did at the first checkpoint, so accept changes nothing else in it.
+func TestSeekInUnchangedInputIsNoRestore(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 2)
+	r.putInEachPartition()
+	r.start(1, countPlans(t)["unordered"], textConfig())
+	r.settle()
+	r.seekUnderAnEarlierVersion()
+	r.expectWarningAtRestart(mayBeRestored)
 }

@@ -31,31 +31,46 @@ type offsetCopy struct {
 	// or with a recreated topic. Copies of earlier generations then prove nothing. 0 is unknown.
 	generation moldau.Timestamp
 	offset     moldau.Offset
-	// topicID is from hashTopicID, and is 0 for a copy that was written in a transaction.
-	topicID moldau.Timestamp
+	topicID    moldau.Timestamp // from hashTopicID
+
+	isTransactional bool
+	initialEnd      moldau.Offset // as in the checkpoint
 }
 
-func (c offsetCopy) encode() []byte {
-	b := binary.AppendVarint(nil, int64(c.generation))
-	b = binary.AppendVarint(b, int64(c.offset))
-	return binary.AppendVarint(b, int64(c.topicID))
+func (c offsetCopy) encode() (b []byte) {
+	var transactional int64
+	if c.isTransactional {
+		transactional = 1
+	}
+	for _, field := range c.fields(&transactional) {
+		b = binary.AppendVarint(b, *field)
+	}
+	return b
 }
 
-// decodeOffsetCopy returns the zero value if b is invalid. It ignores further fields.
-func decodeOffsetCopy(b []byte) offsetCopy {
-	var fields [3]int64
-	for n := range fields {
+// decodeOffsetCopy leaves missing fields zero, and ignores further ones.
+func decodeOffsetCopy(b []byte) (c offsetCopy) {
+	var transactional int64
+	for _, field := range c.fields(&transactional) {
 		value, size := binary.Varint(b)
 		if size <= 0 {
-			return offsetCopy{}
+			break
 		}
-		fields[n] = value
+		*field = value
 		b = b[size:]
 	}
-	return offsetCopy{
-		generation: moldau.Timestamp(fields[0]),
-		offset:     moldau.Offset(fields[1]),
-		topicID:    moldau.Timestamp(fields[2]),
+	c.isTransactional = transactional != 0
+	return c
+}
+
+// fields returns the varints of the record's value in their order.
+func (c *offsetCopy) fields(transactional *int64) []*int64 {
+	return []*int64{
+		(*int64)(&c.generation),
+		(*int64)(&c.offset),
+		(*int64)(&c.topicID),
+		transactional,
+		(*int64)(&c.initialEnd),
 	}
 }
 
@@ -93,7 +108,7 @@ type inputCopy struct {
 	isWritten  bool             // the topic has a copy with these values, or will once the commit is done
 }
 
-// fitCopyGeneration makes room for the entry. Without it, restored offsets cause only a warning.
+// fitCopyGeneration makes room for the entry. Without it, some restores cause only a warning.
 func (t *Task) fitCopyGeneration() {
 	i := t.worker.instance
 	if i.offsetCopies.isUsed && i.plan.feedsState()[t.ID.Sub] {
@@ -173,9 +188,12 @@ func (w *Worker) takeOffsetCopies() (records []*record.Record) {
 			if in.copied.generation == 0 || in.copied.isWritten {
 				continue
 			}
-			value := offsetCopy{generation: in.copied.generation, offset: in.copied.offset}
-			if !i.config.ExactlyOnce {
-				value.topicID = hashTopicID(in.queue.topicID())
+			value := offsetCopy{
+				generation:      in.copied.generation,
+				offset:          in.copied.offset,
+				topicID:         hashTopicID(in.queue.topicID()),
+				isTransactional: i.config.ExactlyOnce,
+				initialEnd:      in.queue.guard.initialEnd,
 			}
 			records = append(records, &record.Record{
 				Timestamp: w.now,

@@ -186,9 +186,13 @@ func (c *offsetCopies) contradicts(o committedOffset) bool {
 
 // provesRestoreOf reports whether nothing but a restore explains that c contradicts o.
 func (c offsetCopy) provesRestoreOf(o committedOffset) bool {
-	// An earlier version writes no copies, so it may have continued from offsets that were accepted.
-	_, hasGeneration := o.entries[copyGenerationEntry()]
-	// Without transactions, a mirror may have taken the offset before a commit and the copy after it.
-	isAfterFailover := c.topicID != 0 && c.topicID != o.entries[topicIDEntry]
-	return hasGeneration && !isAfterFailover
+	isSameTopic := c.topicID == o.entries[topicIDEntry]
+	if _, hasGeneration := o.entries[copyGenerationEntry()]; hasGeneration {
+		// Without transactions, a mirror may have taken the offset before a commit and the copy after it.
+		return c.isTransactional || isSameTopic
+	}
+	// An earlier version writes no copies, so it may have continued from offsets that were accepted or
+	// reset after the copy. It has then taken initialEnd anew, from a partition that reached to the copy.
+	isSameInitialEnd := o.entries.get(initialEndEntry) == moldau.Timestamp(c.initialEnd)
+	return isSameTopic && c.topicID != 0 && isSameInitialEnd && c.offset > c.initialEnd
 }
