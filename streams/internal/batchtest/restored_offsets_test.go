@@ -512,3 +512,44 @@ func TestSeekInUnchangedInputIsNoRestore(t *testing.T) {
 	r.seekUnderAnEarlierVersion()
 	r.expectWarningAtRestart(mayBeRestored)
 }
+
+// The lane of the hung instance waits for its transaction, so the offset of the middle task stands still.
+func TestOnlyLanesAreRestored(t *testing.T) {
+	t.Parallel()
+	b := streams.NewBuilder()
+	first := textSource(b, "in").Repartition(streams.Named("first"), streams.Partitions(1))
+	first.Repartition(streams.Named("last")).GroupByKey().Count()
+	config := textConfig()
+	config.ArrivalOrder = true
+	config.Clock = newSkippingClock()
+	r := newTextRun(t, 2)
+	r.start(2, build(t, b).Plan(), config)
+	r.settle()
+	r.put("in", 1, minute(0), "a")
+	r.instances[1].hang(false /* commits */, func() {
+		healthy := r.instances[0]
+		r.put("in", 0, minute(0), "a")
+		outwait(healthy)
+		restore := r.saveOffsets()
+		r.put("in", 0, minute(0), "a")
+		outwait(healthy)
+		restore(func(p moldau.TopicPartition) bool { return p.Topic == "app-first-repartition" })
+		r.expectRefusal(wereRestored)
+	})
+}
+
+// With ArrivalOrder, a partition has lanes that it otherwise lacks.
+func TestChangeOfLanesIsNoRestore(t *testing.T) {
+	forEachRepartitionedCount(t, func(t *testing.T, r textRun) {
+		log := r.captureLog()
+		for _, arrivalOrder := range []bool{true, false, true, false} {
+			r.instances[0].config.ArrivalOrder = arrivalOrder
+			r.expectRestart()
+			r.putInEachPartition()
+			r.settle()
+		}
+		if strings.Contains(log.String(), mayBeRestored) {
+			t.Errorf("the log has a warning:\n%s", log)
+		}
+	})
+}

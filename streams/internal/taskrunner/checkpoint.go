@@ -272,6 +272,9 @@ func (t *Task) guardInput(in *inputPartition) error {
 		return store.Mismatch(t.worker.instance.config.Application, "the state does not match the input: topic %s "+
 			"was deleted and recreated after offset %d of %v was committed", p.Topic, in.position, p)
 	}
+	if err := t.checkRestoredLanes(in, found); err != nil {
+		return err
+	}
 	t.openOffsetCopy(in, found)
 	return nil
 }

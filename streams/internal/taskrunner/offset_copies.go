@@ -30,7 +30,7 @@ type offsetCopy struct {
 	// generation grows whenever the offset may rightly have moved back, as after `moldau streams accept`
 	// or with a recreated topic. Copies of earlier generations then prove nothing. 0 is unknown.
 	generation moldau.Timestamp
-	offset     moldau.Offset
+	position   readPosition
 	topicID    moldau.Timestamp // from hashTopicID
 
 	isTransactional bool
@@ -67,11 +67,46 @@ func decodeOffsetCopy(b []byte) (c offsetCopy) {
 func (c *offsetCopy) fields(transactional *int64) []*int64 {
 	return []*int64{
 		(*int64)(&c.generation),
-		(*int64)(&c.offset),
+		(*int64)(&c.position.offset),
 		(*int64)(&c.topicID),
 		transactional,
 		(*int64)(&c.initialEnd),
+		&c.position.lanes,
+		(*int64)(&c.position.ahead),
 	}
+}
+
+// readPosition says how far an input is processed. Its offset is that of the slowest lane, which can
+// stand still while the others advance.
+type readPosition struct {
+	offset moldau.Offset
+	lanes  int64         // 0 unless the partition is split
+	ahead  moldau.Offset // the sum of the lanes' distances from offset
+}
+
+func (p *inputPartition) readPosition() readPosition {
+	if p.split == nil {
+		return readPosition{offset: p.position}
+	}
+	lanes := int64(len(p.lanes))
+	return readPosition{offset: p.position, lanes: lanes, ahead: p.sumLaneDistances(lanes)}
+}
+
+// sumLaneDistances returns how far the first n lanes are ahead of the offset together. A lane that p
+// lacks would start at the offset.
+func (p *inputPartition) sumLaneDistances(n int64) (sum moldau.Offset) {
+	for _, in := range p.lanes {
+		if p.split != nil && int64(in.index) < n {
+			sum += in.resumeOffset() - p.position
+		}
+	}
+	return sum
+}
+
+// isBehind reports whether p has moved back from a position. It ignores the lanes that were added since.
+func (p *inputPartition) isBehind(earlier readPosition) bool {
+	advance := p.position - earlier.offset
+	return advance < 0 || advance*moldau.Offset(earlier.lanes)+p.sumLaneDistances(earlier.lanes) < earlier.ahead
 }
 
 // offsetCopies is an instance's view of the topic with the copies.
@@ -104,7 +139,7 @@ func (c *offsetCopies) find(input moldau.TopicPartition) offsetCopy {
 // inputCopy is what a task knows about the copy of an input's offset.
 type inputCopy struct {
 	generation moldau.Timestamp // 0 if the offset is not copied
-	offset     moldau.Offset    // no copy of the generation is higher
+	position   readPosition     // no copy of the generation is further
 	isWritten  bool             // the topic has a copy with these values, or will once the commit is done
 }
 
@@ -129,8 +164,8 @@ func (t *Task) openOffsetCopy(in *inputPartition, checkpoint entries) {
 	}
 	in.copied = inputCopy{
 		generation: generation,
-		offset:     in.position,
-		isWritten:  last.generation == generation && last.offset == in.position,
+		position:   in.readPosition(),
+		isWritten:  last.generation == generation && last.position == in.readPosition(),
 	}
 	t.commitNeeded = t.commitNeeded || !in.copied.isWritten
 }
@@ -145,13 +180,15 @@ func (w *Worker) beginOffsetCopies() {
 	for _, t := range w.tasks {
 		for _, in := range t.inputs {
 			c := &in.copied
-			if !t.commitNeeded || c.generation == 0 || in.position == c.offset {
+			if !t.commitNeeded || c.generation == 0 || in.readPosition() == c.position {
 				continue
 			}
-			if in.position < c.offset { // an accepted offset was beyond the end of the log
+			// The fetcher moves a position back if it was beyond the end of the log, as an accepted offset
+			// may be, or if the log was truncated or recreated before the first fetch.
+			if in.isBehind(c.position) {
 				c.generation = w.generationAfter(c.generation)
 			}
-			c.offset = in.position
+			c.position = in.readPosition()
 			c.isWritten = false
 		}
 	}
@@ -190,7 +227,7 @@ func (w *Worker) takeOffsetCopies() (records []*record.Record) {
 			}
 			value := offsetCopy{
 				generation:      in.copied.generation,
-				offset:          in.copied.offset,
+				position:        in.copied.position,
 				topicID:         hashTopicID(in.queue.topicID()),
 				isTransactional: i.config.ExactlyOnce,
 				initialEnd:      in.queue.guard.initialEnd,
@@ -208,6 +245,6 @@ func (w *Worker) takeOffsetCopies() (records []*record.Record) {
 
 // isAheadOf reports whether c is of a later commit than an offset of the given generation, and differs from it.
 func (c offsetCopy) isAheadOf(generation moldau.Timestamp, offset moldau.Offset) bool {
-	order := cmp.Or(cmp.Compare(c.generation, generation), cmp.Compare(c.offset, offset))
-	return order > 0 && c.offset != offset
+	order := cmp.Or(cmp.Compare(c.generation, generation), cmp.Compare(c.position.offset, offset))
+	return order > 0 && c.position.offset != offset
 }

@@ -2,7 +2,6 @@ package taskrunner
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -157,18 +156,45 @@ func (i *Instance) compareOffsetsWithCopies(ctx context.Context) error {
 			continue
 		}
 		last := i.offsetCopies.find(o.TopicPartition)
-		evidence := fmt.Sprintf("offset %d of %v was committed last, but the group has %d", last.offset,
+		evidence := fmt.Errorf("offset %d of %v was committed last, but the group has %d", last.position.offset,
 			o.TopicPartition, confirmed[0].Offset)
-		if last.provesRestoreOf(confirmed[0]) {
-			return store.Mismatch(i.config.Application, "the state does not match the input position: older offsets "+
-				"were restored, so input would be processed twice or skipped (%s)", evidence)
+		if last.provesRestoreOf(confirmed[0].entries) {
+			return i.restoredOffsetsError(evidence)
 		}
-		warning = errors.New(evidence)
+		warning = evidence
 	}
 	if warning != nil {
-		i.log("older offsets may have been restored, so stores may count records twice", warning)
+		i.logPossibleRestore(warning)
 	}
 	return nil
+}
+
+// checkRestoredLanes compares the lanes of an input that has just been opened with their copy. They may
+// be saved in a record that only their task reads, so checkRestoredOffsets has compared just the offset.
+func (t *Task) checkRestoredLanes(in *inputPartition, checkpoint entries) error {
+	i := t.worker.instance
+	last := i.offsetCopies.find(in.queue.TopicPartition)
+	_, hasCheckpoint := checkpoint[offsetEntry]
+	isOutdated := last.generation < checkpoint[copyGenerationEntry()]
+	if !hasCheckpoint || isOutdated || in.position != last.position.offset || !in.isBehind(last.position) {
+		return nil
+	}
+	evidence := fmt.Errorf("records after offset %d of %v were committed as processed, but the group lacks that",
+		in.position, in.queue.TopicPartition)
+	if last.provesRestoreOf(checkpoint) {
+		return t.ruleOutTakeover(t.worker.ctx, i.restoredOffsetsError(evidence))
+	}
+	i.logPossibleRestore(evidence)
+	return nil
+}
+
+func (i *Instance) restoredOffsetsError(evidence error) error {
+	return store.Mismatch(i.config.Application, "the state does not match the input position: older offsets "+
+		"were restored, so input would be processed twice or skipped (%v)", evidence)
+}
+
+func (i *Instance) logPossibleRestore(evidence error) {
+	i.log("older offsets may have been restored, so stores may count records twice", evidence)
 }
 
 // contradicts reports whether a task has committed o, and its copy is of a later commit.
@@ -179,20 +205,20 @@ func (c *offsetCopies) contradicts(o committedOffset) bool {
 	last := c.find(o.TopicPartition)
 	generation, hasGeneration := o.entries[copyGenerationEntry()]
 	if !hasGeneration {
-		return last.offset > o.Offset
+		return last.position.offset > o.Offset
 	}
 	return last.isAheadOf(generation, o.Offset)
 }
 
-// provesRestoreOf reports whether nothing but a restore explains that c contradicts o.
-func (c offsetCopy) provesRestoreOf(o committedOffset) bool {
-	isSameTopic := c.topicID == o.entries[topicIDEntry]
-	if _, hasGeneration := o.entries[copyGenerationEntry()]; hasGeneration {
+// provesRestoreOf reports whether nothing but a restore explains that c is ahead of a checkpoint.
+func (c offsetCopy) provesRestoreOf(checkpoint entries) bool {
+	isSameTopic := c.topicID == checkpoint[topicIDEntry]
+	if _, hasGeneration := checkpoint[copyGenerationEntry()]; hasGeneration {
 		// Without transactions, a mirror may have taken the offset before a commit and the copy after it.
 		return c.isTransactional || isSameTopic
 	}
 	// An earlier version writes no copies, so it may have continued from offsets that were accepted or
 	// reset after the copy. It has then taken initialEnd anew, from a partition that reached to the copy.
-	isSameInitialEnd := o.entries.get(initialEndEntry) == moldau.Timestamp(c.initialEnd)
-	return isSameTopic && c.topicID != 0 && isSameInitialEnd && c.offset > c.initialEnd
+	isSameInitialEnd := checkpoint.get(initialEndEntry) == moldau.Timestamp(c.initialEnd)
+	return isSameTopic && c.topicID != 0 && isSameInitialEnd && c.position.offset > c.initialEnd
 }
