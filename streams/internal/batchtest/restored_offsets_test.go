@@ -158,6 +158,7 @@ func TestOffsetsAreRestoredWithAtLeastOnce(t *testing.T) {
 				restore := r.saveOffsets()
 				r.putInEachPartition()
 				r.restartWithGuarantee(exactlyOnce[1])
+				r.settleCopies()
 				restore(isOfInput)
 				r.instances[0].config.ExactlyOnce = exactlyOnce[2]
 				r.expectRefusalUntilAccepted()
@@ -240,7 +241,7 @@ func TestFailoverWithAtLeastOnceIsNoRestore(t *testing.T) {
 		r.restartWithGuarantee(false)
 		restore := r.saveOffsets()
 		r.putInEachPartition()
-		r.settle()
+		r.settleCopies()
 		restore(isOfInput)
 		r.failOver(2)
 		r.expectWarningAtRestart(mayBeRestored)
@@ -551,5 +552,27 @@ func TestChangeOfLanesIsNoRestore(t *testing.T) {
 		if strings.Contains(log.String(), mayBeRestored) {
 			t.Errorf("the log has a warning:\n%s", log)
 		}
+	})
+}
+
+// settleCopies lets enough time pass that, with at-least-once, undoing any commit so far proves a restore.
+func (r textRun) settleCopies() {
+	r.advance(10 * time.Second)
+	r.advance(10 * time.Second)
+}
+
+// The brokers lose the last commits, for example in a power loss, but not their copies.
+func TestLostCommitsWithAtLeastOnceAreNoRestore(t *testing.T) {
+	forEachRepartitionedCount(t, func(t *testing.T, r textRun) {
+		r.restartWithGuarantee(false)
+		r.putInEachPartition()
+		r.settleCopies()
+		restore := r.saveOffsets()
+		for range 3 {
+			r.putInEachPartition()
+			r.advance(2 * time.Second)
+		}
+		restore(isOfInput)
+		r.expectWarningAtRestart(mayBeRestored)
 	})
 }

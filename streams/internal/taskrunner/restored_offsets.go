@@ -158,7 +158,8 @@ func (i *Instance) compareOffsetsWithCopies(ctx context.Context) error {
 		last := i.offsetCopies.find(o.TopicPartition)
 		evidence := fmt.Errorf("offset %d of %v was committed last, but the group has %d", last.position.offset,
 			o.TopicPartition, confirmed[0].Offset)
-		if last.provesRestoreOf(confirmed[0].entries) {
+		isSettledUndone := confirmed[0].Offset < last.settled.offset
+		if last.provesRestoreOf(confirmed[0].entries, isSettledUndone) {
 			return i.restoredOffsetsError(evidence)
 		}
 		warning = evidence
@@ -176,25 +177,29 @@ func (t *Task) checkRestoredLanes(in *inputPartition, checkpoint entries) error 
 	last := i.offsetCopies.find(in.queue.TopicPartition)
 	_, hasCheckpoint := checkpoint[offsetEntry]
 	isOutdated := last.generation < checkpoint[copyGenerationEntry()]
-	if !hasCheckpoint || isOutdated || in.position != last.position.offset || !in.isBehind(last.position) {
+	if !hasCheckpoint || isOutdated || !in.isBehind(last.position) {
 		return nil
 	}
 	evidence := fmt.Errorf("records after offset %d of %v were committed as processed, but the group lacks that",
 		in.position, in.queue.TopicPartition)
-	if last.provesRestoreOf(checkpoint) {
+	if last.provesRestoreOf(checkpoint, in.isBehind(last.settled)) {
 		return t.ruleOutTakeover(t.worker.ctx, i.restoredOffsetsError(evidence))
 	}
-	i.logPossibleRestore(evidence)
+	if in.position == last.position.offset { // otherwise checkRestoredOffsets has warned
+		i.logPossibleRestore(evidence)
+	}
 	return nil
 }
 
 func (i *Instance) restoredOffsetsError(evidence error) error {
 	return store.Mismatch(i.config.Application, "the state does not match the input position: older offsets "+
-		"were restored, so input would be processed twice or skipped (%v)", evidence)
+		"were restored, or the brokers have lost commits in a power loss or an unclean leader election, so input "+
+		"would be processed twice or skipped (%v)", evidence)
 }
 
 func (i *Instance) logPossibleRestore(evidence error) {
-	i.log("older offsets may have been restored, so stores may count records twice", evidence)
+	i.log("older offsets may have been restored, or the brokers have lost commits, so stores may count records twice",
+		evidence)
 }
 
 // contradicts reports whether a task has committed o, and its copy is of a later commit.
@@ -211,9 +216,15 @@ func (c *offsetCopies) contradicts(o committedOffset) bool {
 }
 
 // provesRestoreOf reports whether nothing but a restore explains that c is ahead of a checkpoint.
-func (c offsetCopy) provesRestoreOf(checkpoint entries) bool {
+// isSettledUndone says that the checkpoint is also behind c.settled.
+func (c offsetCopy) provesRestoreOf(checkpoint entries, isSettledUndone bool) bool {
+	generation, hasGeneration := checkpoint[copyGenerationEntry()]
+	isOfEarlierGeneration := hasGeneration && generation < c.generation
+	if !isSettledUndone && !isOfEarlierGeneration { // the brokers may have lost the last commits
+		return false
+	}
 	isSameTopic := c.topicID == checkpoint[topicIDEntry]
-	if _, hasGeneration := checkpoint[copyGenerationEntry()]; hasGeneration {
+	if hasGeneration {
 		// Without transactions, a mirror may have taken the offset before a commit and the copy after it.
 		return c.isTransactional || isSameTopic
 	}
