@@ -139,14 +139,13 @@ func (r textRun) restartWithGuarantee(exactlyOnce bool) {
 	r.expectRestart()
 }
 
-// Each case names the guarantees before the backup, after it, and after the restore.
+// Each case names the guarantees after the backup and after the restore.
 func TestOffsetsAreRestoredWithAtLeastOnce(t *testing.T) {
-	for name, exactlyOnce := range map[string][3]bool{
-		"always":        {false, false, false},
-		"once":          {true, false, true},
-		"until restore": {false, false, true},
-		"until backup":  {false, true, true},
-		"again":         {false, true, false},
+	for name, exactlyOnce := range map[string][2]bool{
+		"always":        {false, false},
+		"until restore": {false, true},
+		"until backup":  {true, true},
+		"again":         {true, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			forEachGrouping(t, func(t *testing.T, plan *taskrunner.Plan) {
@@ -154,17 +153,31 @@ func TestOffsetsAreRestoredWithAtLeastOnce(t *testing.T) {
 				r.start(1, plan, textConfig())
 				r.restartWithGuarantee(false)
 				r.putInEachPartition()
-				r.restartWithGuarantee(exactlyOnce[0])
+				r.settle()
 				restore := r.saveOffsets()
 				r.putInEachPartition()
-				r.restartWithGuarantee(exactlyOnce[1])
-				r.settleCopies()
+				r.restartWithGuarantee(exactlyOnce[0])
 				restore(isOfInput)
-				r.instances[0].config.ExactlyOnce = exactlyOnce[2]
-				r.expectRefusalUntilAccepted()
+				r.instances[0].config.ExactlyOnce = exactlyOnce[1]
+				if exactlyOnce[0] {
+					r.expectRefusalUntilAccepted()
+				} else { // the brokers may have lost the commits
+					r.expectWarningAtRestart(mayBeRestored)
+				}
 			})
 		})
 	}
+}
+
+func TestOneRunWithAtLeastOnceIsUndone(t *testing.T) {
+	forEachRepartitionedCount(t, func(t *testing.T, r textRun) {
+		restore := r.saveOffsets()
+		r.putInEachPartition()
+		r.restartWithGuarantee(false)
+		restore(isOfInput)
+		r.instances[0].config.ExactlyOnce = true
+		r.expectWarningAtRestart(mayBeRestored)
+	})
 }
 
 // No time passes between the backup and the crash.
@@ -241,7 +254,7 @@ func TestFailoverWithAtLeastOnceIsNoRestore(t *testing.T) {
 		r.restartWithGuarantee(false)
 		restore := r.saveOffsets()
 		r.putInEachPartition()
-		r.settleCopies()
+		r.settle()
 		restore(isOfInput)
 		r.failOver(2)
 		r.expectWarningAtRestart(mayBeRestored)
@@ -552,27 +565,5 @@ func TestChangeOfLanesIsNoRestore(t *testing.T) {
 		if strings.Contains(log.String(), mayBeRestored) {
 			t.Errorf("the log has a warning:\n%s", log)
 		}
-	})
-}
-
-// settleCopies lets enough time pass that, with at-least-once, undoing any commit so far proves a restore.
-func (r textRun) settleCopies() {
-	r.advance(10 * time.Second)
-	r.advance(10 * time.Second)
-}
-
-// The brokers lose the last commits, for example in a power loss, but not their copies.
-func TestLostCommitsWithAtLeastOnceAreNoRestore(t *testing.T) {
-	forEachRepartitionedCount(t, func(t *testing.T, r textRun) {
-		r.restartWithGuarantee(false)
-		r.putInEachPartition()
-		r.settleCopies()
-		restore := r.saveOffsets()
-		for range 3 {
-			r.putInEachPartition()
-			r.advance(2 * time.Second)
-		}
-		restore(isOfInput)
-		r.expectWarningAtRestart(mayBeRestored)
 	})
 }

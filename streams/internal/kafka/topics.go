@@ -60,7 +60,7 @@ func (c *Cluster) applyMetadata(resp *kmsg.MetadataResponse) (map[string]int32, 
 		if code == errcode.UnknownTopicOrPartition {
 			continue
 		}
-		if err := cluster.ErrorFor(code, "fetch metadata of topic %s", name); err != nil {
+		if err := cluster.ErrorForTopic(code, name, "fetch metadata of topic %s", name); err != nil {
 			return nil, err
 		}
 		counts[name] = int32(len(t.Partitions))

@@ -56,7 +56,6 @@ func (w *Worker) commit() error {
 	// later run can tell if offsets were deleted.
 	w.recordCommittedTopics()
 	w.raiseInitialPartitions() // likewise for the added partitions of a source that starts at the end
-	w.settleOffsetCopies()     // without transactions, only the loss of an older commit proves a restore
 	if !w.needsCommit() {
 		w.maybePurge() // deletes the records of internal topics that are no longer needed
 		return nil

@@ -35,8 +35,6 @@ type offsetCopy struct {
 
 	isTransactional bool
 	initialEnd      moldau.Offset // as in the checkpoint
-	// settled was committed at least settlingTime before position. In a transaction, the two are equal.
-	settled readPosition
 }
 
 func (c offsetCopy) encode() (b []byte) {
@@ -75,9 +73,6 @@ func (c *offsetCopy) fields(transactional *int64) []*int64 {
 		(*int64)(&c.initialEnd),
 		&c.position.lanes,
 		(*int64)(&c.position.ahead),
-		(*int64)(&c.settled.offset),
-		&c.settled.lanes,
-		(*int64)(&c.settled.ahead),
 	}
 }
 
@@ -108,8 +103,8 @@ func (p *inputPartition) sumLaneDistances(n int64) (sum moldau.Offset) {
 	return sum
 }
 
-// isBehind reports whether p has moved back from a position. It ignores the lanes that were added since.
-func (p *inputPartition) isBehind(earlier readPosition) bool {
+// hasMovedBackFrom reports whether p has moved back from a position. It ignores the lanes that were added since.
+func (p *inputPartition) hasMovedBackFrom(earlier readPosition) bool {
 	advance := p.position - earlier.offset
 	return advance < 0 || advance*moldau.Offset(earlier.lanes)+p.sumLaneDistances(earlier.lanes) < earlier.ahead
 }
@@ -146,11 +141,6 @@ type inputCopy struct {
 	generation moldau.Timestamp // 0 if the offset is not copied
 	position   readPosition     // no copy of the generation is further
 	isWritten  bool             // the topic has a copy with these values, or will once the commit is done
-
-	// Without transactions, settling is a committed position that replaces settled at settlesAt.
-	settled   readPosition
-	settling  readPosition
-	settlesAt moldau.Timestamp
 }
 
 // fitCopyGeneration makes room for the entry. Without it, some restores cause only a warning.
@@ -177,40 +167,10 @@ func (t *Task) openOffsetCopy(in *inputPartition, checkpoint entries) {
 		position:   in.readPosition(),
 		isWritten:  last.generation == generation && last.position == in.readPosition(),
 	}
-	if last.generation == generation && !in.isBehind(last.settled) {
-		in.copied.settled = last.settled
-		in.copied.settling = last.settled
-	}
 	if t.worker.instance.config.ExactlyOnce && !last.isTransactional { // a transaction proves more
 		in.copied.isWritten = false
 	}
 	t.commitNeeded = t.commitNeeded || !in.copied.isWritten
-}
-
-// settlingTime is the span of commits, in milliseconds, that brokers are assumed to lose at most in a power
-// loss or an unclean election. At-least-once then means to process their input again, and not to stop.
-const settlingTime = moldau.Timestamp(10_000)
-
-// settleOffsetCopies must precede a commit. It makes an input whose copy settles commit again, even if
-// it is idle, because the time alone does not show that the brokers still have the earlier commit.
-func (w *Worker) settleOffsetCopies() {
-	if w.instance.config.ExactlyOnce {
-		return
-	}
-	for _, t := range w.tasks {
-		for _, in := range t.inputs {
-			c := &in.copied
-			switch {
-			case c.settling == c.settled:
-				c.settling = c.position
-				c.settlesAt = w.now + settlingTime
-			case w.now >= c.settlesAt:
-				c.settled = c.settling
-				c.isWritten = false
-				t.commitNeeded = true
-			}
-		}
-	}
 }
 
 // generationAfter returns at least the time, which also exceeds the generations that this instance has not read.
@@ -228,8 +188,8 @@ func (w *Worker) beginOffsetCopies() {
 			}
 			// The fetcher moves a position back if it was beyond the end of the log, as an accepted offset
 			// may be, or if the log was truncated or recreated before the first fetch.
-			if in.isBehind(c.position) {
-				*c = inputCopy{generation: w.generationAfter(c.generation)}
+			if in.hasMovedBackFrom(c.position) {
+				c.generation = w.generationAfter(c.generation)
 			}
 			c.position = in.readPosition()
 			c.isWritten = false
@@ -274,10 +234,6 @@ func (w *Worker) takeOffsetCopies() (records []*record.Record) {
 				topicID:         hashTopicID(in.queue.topicID()),
 				isTransactional: i.config.ExactlyOnce,
 				initialEnd:      in.queue.guard.initialEnd,
-				settled:         in.copied.settled,
-			}
-			if value.isTransactional {
-				value.settled = value.position
 			}
 			records = append(records, &record.Record{
 				Timestamp: w.now,

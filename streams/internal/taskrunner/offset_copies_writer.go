@@ -11,7 +11,7 @@ import (
 )
 
 // Without transactions, one goroutine writes the copies of the offsets, so that no worker waits for their
-// partition. It needs no producer ID: a copy that arrives twice or late can only make the check miss something.
+// partition. It needs no producer ID: a copy that arrives twice or late can only add or hide a warning.
 
 const (
 	// copiesRequestTimeout is how long the leader of the copies may fail before that causes a warning.
@@ -73,13 +73,17 @@ func (i *Instance) produceOffsetCopies(ctx context.Context, records []*record.Re
 		return err
 	}
 	to := i.offsetCopies.partition
-	return i.retry(ctx, func() error {
+	produce := func() error {
 		results, err := i.cluster.Produce(ctx, "", []cluster.Batch{{TopicPartition: to, Records: batch}})
 		if err != nil {
 			return err
 		}
 		return cluster.ErrorFor(results[0].Code, "append to %v", to)
-	})
+	}
+	if i.offsetCopies.hasFailed.Load() { // the topic may be gone for good
+		return produce()
+	}
+	return i.retry(ctx, produce)
 }
 
 // noteCopiesFailure logs the first of consecutive failures to write copies.

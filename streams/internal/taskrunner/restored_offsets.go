@@ -158,8 +158,7 @@ func (i *Instance) compareOffsetsWithCopies(ctx context.Context) error {
 		last := i.offsetCopies.find(o.TopicPartition)
 		evidence := fmt.Errorf("offset %d of %v was committed last, but the group has %d", last.position.offset,
 			o.TopicPartition, confirmed[0].Offset)
-		isSettledUndone := confirmed[0].Offset < last.settled.offset
-		if last.provesRestoreOf(confirmed[0].entries, isSettledUndone) {
+		if last.provesRestoreOf(confirmed[0].entries) {
 			return i.restoredOffsetsError(evidence)
 		}
 		warning = evidence
@@ -177,12 +176,12 @@ func (t *Task) checkRestoredLanes(in *inputPartition, checkpoint entries) error 
 	last := i.offsetCopies.find(in.queue.TopicPartition)
 	_, hasCheckpoint := checkpoint[offsetEntry]
 	isOutdated := last.generation < checkpoint[copyGenerationEntry()]
-	if !hasCheckpoint || isOutdated || !in.isBehind(last.position) {
+	if !hasCheckpoint || isOutdated || !in.hasMovedBackFrom(last.position) {
 		return nil
 	}
 	evidence := fmt.Errorf("records after offset %d of %v were committed as processed, but the group lacks that",
 		in.position, in.queue.TopicPartition)
-	if last.provesRestoreOf(checkpoint, in.isBehind(last.settled)) {
+	if last.provesRestoreOf(checkpoint) {
 		return t.ruleOutTakeover(t.worker.ctx, i.restoredOffsetsError(evidence))
 	}
 	if in.position == last.position.offset { // otherwise checkRestoredOffsets has warned
@@ -216,20 +215,18 @@ func (c *offsetCopies) contradicts(o committedOffset) bool {
 }
 
 // provesRestoreOf reports whether nothing but a restore explains that c is ahead of a checkpoint.
-// isSettledUndone says that the checkpoint is also behind c.settled.
-func (c offsetCopy) provesRestoreOf(checkpoint entries, isSettledUndone bool) bool {
-	generation, hasGeneration := checkpoint[copyGenerationEntry()]
-	isOfEarlierGeneration := hasGeneration && generation < c.generation
-	if !isSettledUndone && !isOfEarlierGeneration { // the brokers may have lost the last commits
+func (c offsetCopy) provesRestoreOf(checkpoint entries) bool {
+	// Without transactions, brokers or a mirror may have kept the copy and lost the commit. To process
+	// its input again is then what at-least-once means.
+	if !c.isTransactional {
 		return false
 	}
-	isSameTopic := c.topicID == checkpoint[topicIDEntry]
-	if hasGeneration {
-		// Without transactions, a mirror may have taken the offset before a commit and the copy after it.
-		return c.isTransactional || isSameTopic
+	if _, hasGeneration := checkpoint[copyGenerationEntry()]; hasGeneration {
+		return true
 	}
+	isSameTopic := c.topicID != 0 && c.topicID == checkpoint[topicIDEntry]
 	// An earlier version writes no copies, so it may have continued from offsets that were accepted or
 	// reset after the copy. It has then taken initialEnd anew, from a partition that reached to the copy.
 	isSameInitialEnd := checkpoint.get(initialEndEntry) == moldau.Timestamp(c.initialEnd)
-	return isSameTopic && c.topicID != 0 && isSameInitialEnd && c.position.offset > c.initialEnd
+	return isSameTopic && isSameInitialEnd && c.position.offset > c.initialEnd
 }
