@@ -224,29 +224,6 @@ func TestIdleOrDeniedReaderSendsFewRequests(t *testing.T) {
 	}
 }
 
-// Records are appended during each run.
-func TestCatchUpOnALiveTopicForgetsAnIdleWriter(t *testing.T) {
-	t.Parallel()
-	r := newTextRun(t, 1)
-	idle := r.startWriter("idle")
-	r.put("idle", 0, minute(0), "a")
-	idle.advance(idleTimeout)
-	r.start(1, finalCounts(t, byKey).Plan(), textConfig())
-	reader := r.instances[0]
-	for m := range 10 {
-		r.put("in", 0, minute(m), "a")
-		r.elapsed += idleTimeout
-		reader.restartBounded(true /* keepOpen */)
-		reader.check(reader.runner.PollOnce(reader.now()))
-		reader.beforeEndTransaction = func() { r.put("in", 0, minute(m), "a") }
-		r.settle()
-	}
-	if closed := len(r.read("out")); closed < 8 {
-		t.Errorf("%d windows have closed, want at least 8", closed)
-	}
-	r.expectAll(21)
-}
-
 // The reader has an extractor, and one of its partitions has no record.
 func TestUnwrittenPartitionOfAReaderWithFewPermissions(t *testing.T) {
 	t.Parallel()
@@ -347,4 +324,84 @@ func TestLimitOfRunToEndIsLiftedForAJobDownstreamOfItsReader(t *testing.T) {
 	r.advance(idleTimeout)
 	r.advance(idleTimeout)
 	r.expectCounted(9)
+}
+
+// The slower of two writers continues after both have paused.
+func TestCommonPauseForgetsNoWriter(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	slow := r.startWriter("slow")
+	fast := r.startWriter("fast")
+	r.put("slow", 0, minute(0), "a")
+	r.put("fast", 0, minute(30), "a")
+	slow.advance(idleTimeout)
+	fast.advance(idleTimeout)
+	r.start(1, finalCounts(t, byKey).Plan(), textConfig())
+	r.advance(2 * idleTimeout)
+	r.advance(2 * idleTimeout)
+	r.feed(slow, 1, 1)
+	r.expectAll(3)
+}
+
+// An application and ordinary producers pause. The application is down when the input continues.
+func TestWriterThatStopsDuringACommonPauseHoldsItsReader(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	writer := r.startWriter("writer")
+	r.put("writer", 0, minute(0), "a")
+	writer.advance(idleTimeout)
+	r.putRange("in", 0, 1, "a")
+	r.start(1, finalCounts(t, byKey).Plan(), textConfig())
+	r.advance(2 * idleTimeout)
+	writer.retire()
+	r.putRange("writer", 2, 9, "a")
+	r.putRange("in", 2, 9, "a")
+	r.advance(2 * idleTimeout)
+	r.startApplication("writer", 1, routePlan(t, "writer")).settle()
+	r.expectAll(19)
+}
+
+// The writer is ahead of the ordinary producers when it falls idle, and is retired before they catch up.
+func TestIdleWriterThatIsAheadIsForgotten(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	writer := r.startWriter("writer")
+	r.put("writer", 0, minute(5), "a")
+	writer.advance(idleTimeout)
+	r.start(1, finalCounts(t, byKey).Plan(), textConfig())
+	for m := range 10 {
+		if m == 4 {
+			writer.retire()
+			r.put("writer", 0, minute(6), "a")
+		}
+		r.put("in", 0, minute(m), "a")
+		r.advance(idleTimeout)
+	}
+	r.expectCounted(1 + 9)
+}
+
+// The reader has an extractor. After some runs without input, the writer is down and another input continues.
+func TestRepeatedCatchUpKeepsItsOnlyWriter(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 2)
+	writer := r.startWriter("writer")
+	r.putRange("writer", 0, 1, "a")
+	r.put("writer", 0, minute(2), "dropped")
+	writer.advance(idleTimeout)
+	r.start(1, extractingCounts(t), textConfig())
+	catchUp := func() {
+		for range 4 {
+			r.elapsed += 2 * idleTimeout
+			r.runBounded(true /* keepOpen */)
+		}
+	}
+	catchUp()
+	writer.retire()
+	r.putRange("writer", 3, 4, "a")
+	for m := 3; m < 10; m++ {
+		r.put("in", 1, minute(m), "b")
+	}
+	catchUp()
+	r.startApplication("writer", 1, routePlan(t, "writer")).settle()
+	r.expectAll(4 + 7)
 }

@@ -260,7 +260,6 @@ func (t *Task) followWritersAtRunEnd(p *inputPartition) {
 	} else { // a busy producer may have an open transaction at the start of every run
 		t.advanceAbsentWriters(p, s)
 	}
-	t.forgetQuietProducers(p, s)
 }
 
 // isDrained reports whether the partition will deliver no more records in the run.

@@ -44,7 +44,7 @@ func (t *Task) logLongWriterName(p *inputPartition, name string) {
 func (t *Task) fitProducerEntries(p *inputPartition) {
 	room := minProducerBytes + t.budget.spareBytes()
 	room -= entryBytes(producerEntryPrefix + ordinaryProducers)
-	room -= entryBytes(omittedWritersEntry) + entryBytes(outputLimitEntry) + entryBytes(silentSinceEntry)
+	room -= entryBytes(omittedWritersEntry) + entryBytes(outputLimitEntry)
 	slowestFirst := slices.SortedStableFunc(slices.Values(p.clock.producers), compareProducerTimes)
 	fit := func(producer *producerTime) {
 		size := entryBytes(producerEntryPrefix + producer.name)

@@ -72,7 +72,7 @@ func (t *Task) followDeadLetterWriter(in *Input, name string, watermark moldau.T
 		in.producer(name, now).confirmed = max(watermark, reached)
 	} else if watermark > writer.confirmed {
 		writer.confirmed = watermark
-		writer.hear(now)
+		writer.heardAt = now
 	}
 }
 

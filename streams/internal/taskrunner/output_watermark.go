@@ -183,7 +183,7 @@ func (t *Task) followUpstreamSinks(p *inputPartition, s *progressSnapshot) {
 		}
 		if isPolled && progress.watermark > upstream.confirmed {
 			upstream.confirmed = progress.watermark
-			upstream.hear(t.worker.now)
+			upstream.heardAt = t.worker.now
 			t.commitNeeded = true
 		}
 	}

@@ -44,7 +44,6 @@ type producerTime struct {
 	// of the two.
 	mayChangeTimestamps bool
 	isOmitted           bool // the last commit had no room for its entry
-	isRestored          bool // it has not been heard since the task opened
 
 	// Wall-clock times:
 	confirmedAt moldau.Timestamp // when the producer was last seen at the confirmed time
@@ -62,12 +61,6 @@ type jumpRun struct {
 
 // isSink reports whether the producer is the output of an upstream application.
 func (t *producerTime) isSink() bool { return t.name != ordinaryProducers && !t.writesDeadLetters() }
-
-// hear notes a batch or an advance of the producer at the wall-clock time now.
-func (t *producerTime) hear(now moldau.Timestamp) {
-	t.heardAt = now
-	t.isRestored = false
-}
 
 func compareProducerTimes(a, b *producerTime) int { return cmp.Compare(a.confirmed, b.confirmed) }
 

@@ -117,7 +117,7 @@ func (p *inputPartition) producer(name string, now moldau.Timestamp) *producerTi
 		}
 		p.clock.producers = append(p.clock.producers, found)
 	}
-	found.hear(now)
+	found.heardAt = now
 	return found
 }
 
@@ -289,7 +289,6 @@ const (
 	jumpRecordsEntry    = partitionEntryPrefix + "jn" // the length of that series
 	activeAtEntry       = partitionEntryPrefix + "a"
 	emptySinceEntry     = partitionEntryPrefix + "q"
-	silentSinceEntry    = partitionEntryPrefix + "h" // only in a bounded run
 	advancedToEntry     = partitionEntryPrefix + "w"
 	producerEntryPrefix = partitionEntryPrefix + "@" // followed by the producer's name
 	omittedWritersEntry = partitionEntryPrefix + "o" // the number of upstream applications without an entry
@@ -300,7 +299,6 @@ func (p *inputPartition) addClockEntries(to entries) {
 	// Only a bounded run has a number.
 	if p.run.number != 0 {
 		to[activeAtEntry] = p.clock.activeAt
-		to.setIfKnown(silentSinceEntry, p.clock.silentSince())
 	}
 	to.setIfKnown(emptySinceEntry, p.clock.emptySince)
 	to.setIfKnown(advancedToEntry, p.clock.advancedTo)
@@ -364,14 +362,6 @@ func (t *Task) restoreClock(p *inputPartition, from entries) {
 			p.producer(name, now).confirmed = at
 		} else {
 			p.producer(ordinaryProducers, now).confirmed = at
-		}
-	}
-	for _, producer := range p.clock.producers {
-		producer.isRestored = true
-	}
-	if since, isSilent := from[silentSinceEntry]; isSilent && p.clock.config.Bounded {
-		for _, producer := range p.clock.slowestProducers() {
-			producer.heardAt = since
 		}
 	}
 	times := committedTimes(from, p.time)

@@ -11,8 +11,8 @@ import (
 )
 
 // An upstream application may write to any partition of its output topic at any time (docs/adr/0088). It is
-// a producer of a partition from its first header there until it has been idle. It is active in a topic
-// while it is a producer of any partition. The search (writer_search.go) finds the inactive writers.
+// a producer of a partition from its first header there until forgetQuietProducers removes it. It is active in
+// a topic while it is a producer of any partition. The search (writer_search.go) finds the inactive writers.
 //
 // A writer that is absent from a partition's producers never advances that partition, but may limit it:
 //  1. Each poll tells from which time the writer may have records beyond the end offsets.
@@ -254,86 +254,37 @@ func (p *inputPartition) readsAppendTime() bool {
 	return p.clock.hasAppendTime && !p.source.Flow.ExtractsTimestamps
 }
 
-// forgetQuietProducers removes the producers that have been quiet for the idle timeout, and that hold
-// another one back. It keeps upstream applications that may have more to write. The task must have read all
-// of p that is readable.
+// forgetQuietProducers removes the producers that have been quiet for the idle timeout while another
+// one has written to the partition. It keeps upstream applications that may have more to write. The task
+// must have read all of p that is readable.
 func (t *Task) forgetQuietProducers(p *inputPartition, s *progressSnapshot) {
 	c := &p.clock
-	count := len(c.producers)
 	// A forgotten application that returns would be mistaken for one of the unknown ones.
-	if count < 2 || c.unknownWriters > 0 {
+	if len(c.producers) < 2 || c.unknownWriters > 0 {
 		return
 	}
-	// Silence counts only while this instance could see all partitions, or across bounded runs.
-	observedSince := moldau.Timestamp(s.noOutageSince.UnixMilli())
-	if c.config.Bounded && s.hasAllEnds() {
-		observedSince = moldau.NoTimestamp
-	}
-	isQuietAt := func(producer *producerTime, at moldau.Timestamp) bool {
-		isBeingRead := producer == c.current && p.lanes[0].ready
-		return !isBeingRead && saturate.Millis(at-max(producer.heardAt, observedSince)) >= c.config.IdleTimeout
-	}
-	highest := moldau.NoTimestamp
-	lastHeardAt := moldau.NoTimestamp
+	var newest moldau.Timestamp
 	for _, producer := range c.producers {
-		highest = max(highest, producer.confirmed, producer.last)
-		lastHeardAt = max(lastHeardAt, producer.heardAt)
+		newest = max(newest, producer.heardAt)
 	}
+	// Silence counts only while this instance could see all partitions.
+	noOutageSince := moldau.Timestamp(s.noOutageSince.UnixMilli())
+	// The time of the ordinary producers also tracks the records whose timestamps may have changed.
+	mayChangeTimestamps := func(producer *producerTime) bool { return producer.mayChangeTimestamps }
+	needsOrdinaryTime := slices.ContainsFunc(c.producers, mayChangeTimestamps)
 	c.producers = slices.DeleteFunc(c.producers, func(producer *producerTime) bool {
+		quiet := saturate.Millis(newest - max(producer.heardAt, noOutageSince))
 		upstream, isPolled := s.upstream[producer.name]
-		if !producer.isSink() || !isPolled || upstream.hasOutputBeyond(producer.confirmed) {
+		mayHaveOutput := producer.isSink() && (!isPolled || upstream.pending)
+		isActive := producer == c.current || mayHaveOutput
+		isNeeded := needsOrdinaryTime && producer.name == ordinaryProducers
+		if isActive || isNeeded || producer.writesDeadLetters() || quiet <= c.config.IdleTimeout {
 			return false
 		}
-		isIdle := producer.confirmed < highest && isQuietAt(producer, t.worker.now)
-		// Such a watermark limits the time of the writer's own records, until there are others.
-		if producer.mayChangeTimestamps && producer.confirmed != moldau.NoTimestamp {
-			isIdle = producer.heardAt < lastHeardAt && isQuietAt(producer, lastHeardAt)
-		}
-		if isIdle {
+		if producer.isSink() {
 			c.absentWriters[absentWriterEntry(producer.name)] = producer.confirmed
 		}
-		return isIdle
+		t.commitNeeded = true
+		return true
 	})
-	ordinary := c.findProducer(ordinaryProducers)
-	if ordinary != nil && isQuietAt(ordinary, t.worker.now) && c.mayForget(ordinary) {
-		c.producers = slices.DeleteFunc(c.producers, func(producer *producerTime) bool { return producer == ordinary })
-	}
-	t.commitNeeded = t.commitNeeded || len(c.producers) < count
-}
-
-// mayForget reports whether the ordinary producers hold an upstream application back. Their time is needed
-// if it also tracks dead letters, or records whose timestamps may have changed.
-func (c *sourceClock) mayForget(ordinary *producerTime) bool {
-	hasRecords := max(ordinary.confirmed, ordinary.last) != moldau.NoTimestamp
-	isBehind := false
-	for _, producer := range c.producers {
-		isTracked := producer.mayChangeTimestamps || producer.writesDeadLetters()
-		if isTracked && hasRecords {
-			return false
-		}
-		isBehind = isBehind || (!isTracked && producer.confirmed > ordinary.confirmed)
-	}
-	return isBehind
-}
-
-// slowestProducers returns those with the lowest confirmed time.
-func (c *sourceClock) slowestProducers() []*producerTime {
-	if len(c.producers) == 0 {
-		return nil
-	}
-	lowest := slices.MinFunc(c.producers, compareProducerTimes).confirmed
-	return slices.DeleteFunc(slices.Clone(c.producers), func(t *producerTime) bool { return t.confirmed > lowest })
-}
-
-// silentSince returns since when bounded runs have not heard of the slowest of several producers. It returns
-// NoTimestamp if this run has.
-func (c *sourceClock) silentSince() moldau.Timestamp {
-	since := moldau.NoTimestamp
-	for _, producer := range c.slowestProducers() {
-		if !producer.isRestored || len(c.producers) < 2 {
-			return moldau.NoTimestamp
-		}
-		since = max(since, producer.heardAt)
-	}
-	return since
 }
