@@ -150,9 +150,7 @@ func TestRetriedDeadLettersDoNotHoldTheWatermark(t *testing.T) {
 			}
 		}
 		first.settle()
-		if closed := len(first.read("out")); closed < 8 { // the reader advances in steps of the idle timeout
-			t.Errorf("%d windows have closed, want at least 8", closed)
-		}
+		first.expectCounted(9)
 	}
 }
 

@@ -132,7 +132,7 @@ func TestFinishedJobDoesNotHoldItsReader(t *testing.T) {
 	r.expectCounted(1 + 9)
 }
 
-// The second writer is idle, was retired, and its input continues.
+// The writer is retired before or after the reader has found it idle, and its input continues.
 func TestRetiredWriterDoesNotLimitSharedDeadLetters(t *testing.T) {
 	t.Parallel()
 	for _, isActive := range []bool{false, true} {
@@ -143,10 +143,8 @@ func TestRetiredWriterDoesNotLimitSharedDeadLetters(t *testing.T) {
 		r.start(1, finalCounts(t, byKey).Plan(), textConfig())
 		r.putRange("other", 0, 0, "bad")
 		writer.settle()
-		want := 0
 		if !isActive {
 			r.advance(idleTimeout)
-			want = 1 + 9
 		}
 		writer.retire()
 		r.put("other", 0, minute(1), "bad")
@@ -154,8 +152,24 @@ func TestRetiredWriterDoesNotLimitSharedDeadLetters(t *testing.T) {
 			r.put("in", 0, minute(m), "a")
 			r.advance(idleTimeout)
 		}
-		r.expectCounted(want)
+		r.expectCounted(1 + 9)
 	}
+}
+
+// The writer is retired before one of its tasks has committed.
+func TestRetiredWriterWithIncompleteOffsetsDoesNotLimitDeadLetters(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 2)
+	b := streams.NewBuilder()
+	failOnBad(textSource(b, "other"))
+	writer := r.startWithDeadLetters("first", 2, b)
+	r.putRange("other", 0, 9, "bad")
+	writer.instances[0].runUntilIdle()
+	writer.retire()
+	r.start(1, finalCounts(t, byKey).Plan(), textConfig())
+	r.advance(idleTimeout)
+	r.advance(idleTimeout)
+	r.expectCounted(9)
 }
 
 // The writer's input is the reader's output, and it has a backlog at each poll.

@@ -12,23 +12,17 @@ import (
 // that retries them. After the idle timeout, the reader therefore replaces it by the time of the writer's
 // unprocessed input, which it polls. That cannot deadlock, because no watermark keeps a task from
 // processing its input. Without such input, or without the permission to see it, there is no limit.
-// A writer that has been idle is inactive (topic_writers.go), so its input counts only while it runs.
+// Nor is there while the writer's group has no members, because a job may not run again for long.
 
 // followDeadLetterWriters adds the writers to u.sinks. applications is the result of deadLetterWritersAmong.
-func (u *upstreamPoll) followDeadLetterWriters(
-	ctx context.Context, applications map[string]string, writers map[string]topicWriters,
-) {
+func (u *upstreamPoll) followDeadLetterWriters(ctx context.Context, applications map[string]string) {
 	for name, application := range applications {
 		offsets := u.offsetsOf(ctx, application)
 		if offsets.isEmpty || isPermanentError(ctx, offsets.err) {
 			continue
 		}
-		isActive := false
-		for _, ofTopic := range writers {
-			isActive = isActive || ofTopic.ofDeadLetters[name]
-		}
 		progress := upstreamProgress{watermark: moldau.NoTimestamp}
-		if isActive || u.mayBeRunning(ctx, application) {
+		if u.mayBeRunning(ctx, application) {
 			progress.backlog, progress.inputs = u.backlogOf(ctx, offsets, offsets.current)
 		}
 		u.sinks[name] = progress

@@ -38,9 +38,8 @@ func absentWriterEntry(name string) string {
 
 // topicWriters has the applications that write an input topic in which a watermark header was read.
 type topicWriters struct {
-	// sinks and ofDeadLetters tell for each writer whether it is active. The latter has their names.
-	sinks         map[upstreamSink]bool
-	ofDeadLetters map[string]bool
+	sinks         map[upstreamSink]bool // tells for each whether it is active
+	ofDeadLetters map[string]bool       // the set of their names
 	awaitsSearch  bool
 	hasSearched   bool // a search has succeeded
 }
@@ -58,8 +57,8 @@ func writersIn(own []committedOffset) map[string]topicWriters {
 	for _, o := range own {
 		for name := range o.entries.withPrefix(absentWriterEntryPrefix) {
 			writers := writersOf(o.Topic)
-			if isDeadLetterWriter(name) && !writers.ofDeadLetters[name] {
-				writers.ofDeadLetters[name] = false
+			if isDeadLetterWriter(name) {
+				writers.ofDeadLetters[name] = true
 			}
 		}
 		for name := range o.entries.withPrefix(producerEntryPrefix) {

@@ -107,7 +107,7 @@ func (pp *progressPoller) fetchUpstreamProgress(ctx context.Context, own []commi
 	poll.fetchOffsets(ctx, slices.Compact(applications))
 	poll.followWriters(ctx, own, true /* isDirect */)
 	poll.followInactiveSinks(ctx, writers)
-	poll.followDeadLetterWriters(ctx, deadLetterWriters, writers)
+	poll.followDeadLetterWriters(ctx, deadLetterWriters)
 	for name, progress := range poll.sinks {
 		progress.highestRead = moldau.NoTimestamp
 		entry := producerEntryPrefix + name
