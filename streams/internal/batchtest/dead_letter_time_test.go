@@ -376,3 +376,22 @@ func TestRetiredDeadLetterWriterReleasesItsReader(t *testing.T) {
 		r.expectCounted(9)
 	}
 }
+
+// The high watermark is beyond the end of each run, as with a producer that always has an open transaction.
+func TestCatchUpReleasesADeadLetterWriterBeforeTheHighWatermark(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	b := streams.NewBuilder()
+	failOnBad(textSource(b, "other"))
+	writer := r.startWithDeadLetters("first", 1, b)
+	r.put("other", 0, minute(0), "bad")
+	writer.settle()
+	r.start(1, finalCounts(t, byKey).Plan(), textConfig())
+	r.instances[0].longerTopic = "in"
+	for m := range 10 {
+		r.put("in", 0, minute(m), "a")
+		r.elapsed += idleTimeout
+		r.runBounded(true /* keepOpen */)
+	}
+	r.expectCounted(1 + 9)
+}

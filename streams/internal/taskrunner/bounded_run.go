@@ -256,10 +256,11 @@ func (t *Task) followWritersAtRunEnd(p *inputPartition) {
 	}
 	p.clock.hasFollowedRunStart = true
 	if p.position >= s.partitions[p.queue.TopicPartition].HighWatermark {
-		t.followUpstream(p, s)
-	} else { // a busy producer may have an open transaction at the start of every run
-		t.advanceAbsentWriters(p, s)
+		t.followUpstreamSinks(p, s)
 	}
+	// These do not wait for the high watermark. A busy producer may have an open transaction in every run.
+	t.releaseStalledDeadLetterWriters(p, s)
+	t.advanceAbsentWriters(p, s)
 }
 
 // isDrained reports whether the partition will deliver no more records in the run.

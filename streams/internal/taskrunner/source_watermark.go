@@ -266,17 +266,11 @@ func (t *Task) followSource(p *inputPartition, s, caughtUp *progressSnapshot) {
 	// records. An open transaction of another producer may keep some of them beyond the last stable
 	// offset.
 	if caughtUp != nil {
-		t.followUpstream(p, caughtUp)
+		t.followUpstreamSinks(p, caughtUp)
+		t.releaseStalledDeadLetterWriters(p, caughtUp)
+		t.advanceAbsentWriters(p, caughtUp)
 	}
 	t.followTopicWriters(p, s)
-}
-
-// followUpstream advances the applications that write p. The task must have processed p up to its end
-// offset in s.
-func (t *Task) followUpstream(p *inputPartition, s *progressSnapshot) {
-	t.followUpstreamSinks(p, s)
-	t.releaseStalledDeadLetterWriters(p, s)
-	t.advanceAbsentWriters(p, s)
 }
 
 // The entries in the offset metadata of a partition of an input topic. They hold its
