@@ -280,3 +280,21 @@ func TestRecreatedUpstreamApplicationHoldsItsReader(t *testing.T) {
 	recreated.settle()
 	r.expectAll(20 + 2 + 5)
 }
+
+// The topic no longer has LogAppendTime, and one partition has had no record since.
+func TestFormerAppendTimeDoesNotHideTheWritersOfATopic(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 2)
+	former := r.startWriter("former")
+	former.instances[0].appendTime = minute(0)
+	r.put("former", 0, minute(0), "b")
+	former.settle()
+	r.start(1, finalCounts(t, byKey).Plan(), textConfig())
+	r.settle()
+	job := r.startApplication("job", 1, routePlan(t, "other"))
+	r.putRange("other", 0, 9, "a")
+	job.runBounded(false /* keepOpen */)
+	r.advance(idleTimeout)
+	r.advance(idleTimeout)
+	r.expectCounted(1 + 9)
+}

@@ -45,7 +45,8 @@ type topicWriters struct {
 }
 
 // writersIn returns the writers that the offsets of this application name, by topic. It omits a topic whose
-// timestamps the broker replaces.
+// timestamps the broker replaces, unless a partition follows a writer: the setting may have changed since the
+// last batch of another partition.
 func writersIn(own []committedOffset) map[string]topicWriters {
 	all := make(map[string]topicWriters)
 	writersOf := func(topic string) topicWriters {
@@ -54,6 +55,7 @@ func writersIn(own []committedOffset) map[string]topicWriters {
 		}
 		return all[topic]
 	}
+	isFollowed := make(map[string]bool)
 	for _, o := range own {
 		for name := range o.entries.withPrefix(absentWriterEntryPrefix) {
 			writers := writersOf(o.Topic)
@@ -62,6 +64,7 @@ func writersIn(own []committedOffset) map[string]topicWriters {
 			}
 		}
 		for name := range o.entries.withPrefix(producerEntryPrefix) {
+			isFollowed[o.Topic] = isFollowed[o.Topic] || name != ordinaryProducers
 			if sink, isSink := parseUpstreamSink(name); isSink {
 				writersOf(o.Topic).sinks[sink] = true
 			} else if isDeadLetterWriter(name) {
@@ -70,7 +73,7 @@ func writersIn(own []committedOffset) map[string]topicWriters {
 		}
 	}
 	for _, o := range own {
-		if _, hasAppendTime := o.entries[appendTimeEntry]; hasAppendTime {
+		if _, hasAppendTime := o.entries[appendTimeEntry]; hasAppendTime && !isFollowed[o.Topic] {
 			delete(all, o.Topic)
 		}
 	}
@@ -107,6 +110,9 @@ func (s *progressSnapshot) outlookOf(sink upstreamSink, isActive bool) (from mol
 
 // absentWritersLimit returns the limit of step 3 for a partition, or maxTimestamp.
 func (s *progressSnapshot) absentWritersLimit(p partitionProgress) moldau.Timestamp {
+	if _, hasAppendTime := p.entries[appendTimeEntry]; hasAppendTime {
+		return maxTimestamp
+	}
 	writers := s.writers[p.Topic]
 	if writers.awaitsSearch {
 		return moldau.NoTimestamp
