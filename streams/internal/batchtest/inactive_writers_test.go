@@ -205,7 +205,7 @@ func TestFailedSearchHoldsForALimitedTime(t *testing.T) {
 			r.instances[0].listGroupsError = nil
 			r.advance(time.Second)
 		} else {
-			r.advance(30 * time.Second)
+			r.advance(10 * time.Second)
 		}
 		r.expectCounted(9)
 		if count := strings.Count(log.String(), "cannot search all groups"); count != 1 {

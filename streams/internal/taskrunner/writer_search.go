@@ -28,7 +28,7 @@ const (
 	// minSearchRetryDelay is the delay after a failed search. It doubles up to idleSearchInterval.
 	minSearchRetryDelay = 250 * time.Millisecond
 	// maxSearchHold is how long the watermark of a topic waits for a search that fails or does not end.
-	maxSearchHold = 30 * time.Second
+	maxSearchHold = 10 * time.Second
 	// deniedSearchDelay is the time before a search repeats a denied request, which the broker may log.
 	deniedSearchDelay = time.Hour
 	// A search inspects the new groups, and on average repeatedInspections others, but at most
