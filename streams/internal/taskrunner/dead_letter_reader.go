@@ -14,19 +14,24 @@ import (
 // processing its input. Without such input, or without the permission to see it, there is no limit.
 // Nor is there while the writer's group has no members, because a job may not run again for long.
 
-// followDeadLetterWriters adds the writers to u.sinks. applications is the result of deadLetterWritersAmong.
-func (u *upstreamPoll) followDeadLetterWriters(ctx context.Context, applications map[string]string) {
+// followDeadLetterWriters adds the writers to u.sinks, without their backlogs. applications is the result of
+// deadLetterWritersAmong.
+func (u *upstreamPoll) followDeadLetterWriters(ctx context.Context, applications map[string]string) []backlogRequest {
+	var requests []backlogRequest
 	for name, application := range applications {
 		offsets := u.offsetsOf(ctx, application)
 		if offsets.isEmpty || isPermanentError(ctx, offsets.err) {
 			continue
 		}
-		progress := upstreamProgress{watermark: moldau.NoTimestamp}
-		if u.mayBeRunning(ctx, application) {
-			progress.backlog, progress.inputs = u.backlogOf(ctx, offsets, offsets.current)
-		}
-		u.sinks[name] = progress
+		u.sinks[name] = upstreamProgress{watermark: moldau.NoTimestamp}
+		requests = append(requests, backlogRequest{
+			name:        name,
+			application: application,
+			offsets:     offsets,
+			inputs:      offsets.current,
+		})
 	}
+	return requests
 }
 
 // deadLetterWritersAmong returns the applications that write dead letters to the topics, by their names as

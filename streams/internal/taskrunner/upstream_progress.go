@@ -58,10 +58,10 @@ func (in upstreamInputs) hasReachedEndsOf(other upstreamInputs) bool {
 }
 
 const (
-	// upstreamTimeout limits the requests for the offsets of all direct writers together, and each
-	// further request about another application.
+	// upstreamTimeout limits the requests for the offsets of all direct writers together, those for all
+	// backlogs together, and each further request about another application.
 	upstreamTimeout = time.Second
-	// maxUpstreamRequests limits the concurrent requests for offsets.
+	// maxUpstreamRequests limits the concurrent requests about other applications.
 	maxUpstreamRequests = 32
 )
 
@@ -106,8 +106,9 @@ func (pp *progressPoller) fetchUpstreamProgress(ctx context.Context, own []commi
 	slices.Sort(applications)
 	poll.fetchOffsets(ctx, slices.Compact(applications))
 	poll.followWriters(ctx, own, true /* isDirect */)
-	poll.followInactiveSinks(ctx, writers)
-	poll.followDeadLetterWriters(ctx, deadLetterWriters)
+	ofSinks := poll.followInactiveSinks(ctx, writers)
+	ofDeadLetters := poll.followDeadLetterWriters(ctx, deadLetterWriters)
+	poll.fetchBacklogs(ctx, slices.Concat(ofSinks, ofDeadLetters))
 	for name, progress := range poll.sinks {
 		progress.highestRead = moldau.NoTimestamp
 		entry := producerEntryPrefix + name
@@ -174,6 +175,7 @@ func (u *upstreamPoll) progressOf(
 		return upstreamProgress{watermark: watermark, end: end, pending: true}
 	}
 	positions, err := u.fetchInputs(ctx, inputs)
+	u.noteDeniedInputs(ctx, inputs, err)
 	progress := upstreamProgress{watermark: watermark, end: end, inputs: positions}
 	hasBacklog := !positions.hasReachedEndsOf(positions)
 	isUnknown := err != nil && (isDirect || !isPermanentError(ctx, err))
@@ -204,22 +206,29 @@ func (u *upstreamPoll) offsetsOf(ctx context.Context, application string) upstre
 // fetchGroups returns the offsets of each group. The requests are concurrent.
 func (pp *progressPoller) fetchGroups(ctx context.Context, groups []string) []upstreamOffsets {
 	results := make([]upstreamOffsets, len(groups))
+	requestConcurrently(len(groups), func(n int) {
+		all, err := pp.instance.cluster.AllOffsets(ctx, groups[n])
+		results[n].err = err
+		if err == nil {
+			results[n].isEmpty = len(all) == 0
+			results[n].current, results[n].isComplete = offsetsOfNewestTopology(decodeOffsets(all))
+		}
+	})
+	return results
+}
+
+// requestConcurrently calls request with each number below count, and waits for the calls.
+func requestConcurrently(count int, request func(n int)) {
 	slots := make(chan struct{}, maxUpstreamRequests)
 	var requests sync.WaitGroup
-	for n, group := range groups {
+	for n := range count {
 		slots <- struct{}{}
 		requests.Go(func() {
 			defer func() { <-slots }()
-			all, err := pp.instance.cluster.AllOffsets(ctx, group)
-			results[n].err = err
-			if err == nil {
-				results[n].isEmpty = len(all) == 0
-				results[n].current, results[n].isComplete = offsetsOfNewestTopology(decodeOffsets(all))
-			}
+			request(n)
 		})
 	}
 	requests.Wait()
-	return results
 }
 
 // fetchOffsets adds the applications to u.offsets. The requests share a deadline, because a poll that
@@ -267,32 +276,23 @@ func (u *upstreamPoll) holdsRecordsBack(inputs []committedOffset, watermark mold
 }
 
 // fetchInputs compares the offsets with the ends of their partitions. A sink without inputs has been
-// removed or reset.
+// removed or reset. Calls may be concurrent.
 func (u *upstreamPoll) fetchInputs(ctx context.Context, inputs []committedOffset) (upstreamInputs, error) {
 	if len(inputs) == 0 {
 		return upstreamInputs{}, nil
 	}
 	committed := make(map[moldau.TopicPartition]moldau.Offset, len(inputs))
 	var partitions []moldau.TopicPartition
-	topics := make(map[string]bool)
 	for _, o := range inputs {
-		topics[o.Topic] = true
 		committed[o.TopicPartition] = o.Offset
 		partitions = append(partitions, o.TopicPartition)
 	}
-	topicList := strings.Join(slices.Sorted(maps.Keys(topics)), ",")
-	if denied, isDenied := u.deniedInputs[topicList]; isDenied {
+	if denied, isDenied := u.deniedInputs[topicListOf(inputs)]; isDenied {
 		return upstreamInputs{}, denied.err
 	}
 	limited, cancel := context.WithTimeout(ctx, upstreamTimeout)
 	defer cancel()
 	bounds, err := u.instance.cluster.Bounds(limited, partitions)
-	u.noteDenial(ctx, u.deniedInputs, topicList, err)
-	if isPermanentError(ctx, err) && !u.loggedUpstream {
-		u.loggedUpstream = true
-		u.instance.log("cannot read the end offsets of an upstream application's input, so its outages cannot be "+
-			"told from idle input; allow this application to describe those topics", err)
-	}
 	if err != nil {
 		return upstreamInputs{}, err
 	}
@@ -306,6 +306,27 @@ func (u *upstreamPoll) fetchInputs(ctx context.Context, inputs []committedOffset
 		found.ends[b.TopicPartition] = b.HighWatermark
 	}
 	return found, nil
+}
+
+// noteDeniedInputs takes the error of fetchInputs.
+func (u *upstreamPoll) noteDeniedInputs(ctx context.Context, inputs []committedOffset, err error) {
+	if !isPermanentError(ctx, err) {
+		return
+	}
+	u.noteDenial(ctx, u.deniedInputs, topicListOf(inputs), err)
+	if !u.loggedUpstream {
+		u.loggedUpstream = true
+		u.instance.log("cannot read the end offsets of an upstream application's input, so its outages cannot be "+
+			"told from idle input; allow this application to describe those topics", err)
+	}
+}
+
+func topicListOf(offsets []committedOffset) string {
+	topics := make(map[string]bool)
+	for _, o := range offsets {
+		topics[o.Topic] = true
+	}
+	return strings.Join(slices.Sorted(maps.Keys(topics)), ",")
 }
 
 // dependentSinksEntry names the entry of the offset metadata that says which sinks have a watermark

@@ -52,3 +52,41 @@ func TestUnreachableWritersShareOneDeadline(t *testing.T) {
 		}
 	}
 }
+
+// describeDeadlineCluster passes on the deadlines of the requests for the members of a group.
+type describeDeadlineCluster struct {
+	*memory.Cluster
+	deadlines chan time.Time
+}
+
+func (c *describeDeadlineCluster) AllOffsets(context.Context, string) ([]cluster.Offset, error) {
+	return nil, nil
+}
+
+func (c *describeDeadlineCluster) HasMembers(ctx context.Context, _ string) (bool, error) {
+	deadline, _ := ctx.Deadline()
+	c.deadlines <- deadline
+	return false, context.DeadlineExceeded
+}
+
+func TestInactiveWritersShareOneDeadline(t *testing.T) {
+	t.Parallel()
+	const writers = 40
+	inactive := make(map[upstreamSink]bool)
+	for n := range writers {
+		inactive[upstreamSink{application: fmt.Sprint("writer", n), id: "1"}] = false
+	}
+	c := &describeDeadlineCluster{Cluster: memory.New(), deadlines: make(chan time.Time, writers)}
+	byTopic := map[string]topicWriters{"in": {sinks: inactive}}
+	New(c, &Plan{}, Config{}).poller.fetchUpstreamProgress(t.Context(), nil /* own */, byTopic, time.Now())
+	if len(c.deadlines) != writers {
+		t.Fatalf("sent %d requests, want %d", len(c.deadlines), writers)
+	}
+	close(c.deadlines)
+	first := <-c.deadlines
+	for deadline := range c.deadlines {
+		if deadline.IsZero() || !deadline.Equal(first) {
+			t.Fatalf("the requests have the deadlines %v and %v", first, deadline)
+		}
+	}
+}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/saturate"
+	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
 // writerBacklog has the time from which another application has unprocessed input. That comes from the last
@@ -19,9 +20,25 @@ type writerBacklog struct {
 	withoutSkipping moldau.Timestamp
 }
 
-// followInactiveSinks adds the inactive writers to u.sinks. It must run after followWriters, which may have
-// added some of them for another topic.
-func (u *upstreamPoll) followInactiveSinks(ctx context.Context, writers map[string]topicWriters) {
+// backlogRequest asks for the backlog of a writer in some inputs among the offsets of its application.
+type backlogRequest struct {
+	name        string // in upstreamPoll.sinks
+	application string
+	offsets     upstreamOffsets
+	inputs      []committedOffset
+}
+
+// backlogResponse is zero for an application that is not running.
+type backlogResponse struct {
+	backlog   writerBacklog
+	inputs    upstreamInputs
+	inputsErr error
+}
+
+// followInactiveSinks adds the inactive writers to u.sinks, without their backlogs. It must run after
+// followWriters, which may have added some of them for another topic.
+func (u *upstreamPoll) followInactiveSinks(ctx context.Context, writers map[string]topicWriters) []backlogRequest {
+	var requests []backlogRequest
 	for _, ofTopic := range writers {
 		for sink, isActive := range ofTopic.sinks {
 			if isActive {
@@ -36,41 +53,67 @@ func (u *upstreamPoll) followInactiveSinks(ctx context.Context, writers map[stri
 			if !isFollowed && offsets.isComplete {
 				progress.watermark, _ = limitUpstreamWatermark(sink.watermarkIn(offsets.current), inputs)
 			}
-			if u.mayBeRunning(ctx, sink.application) {
-				progress.backlog, progress.inputs = u.backlogOf(ctx, offsets, inputs)
-			}
 			u.sinks[sink.String()] = progress
+			requests = append(requests, backlogRequest{
+				name:        sink.String(),
+				application: sink.application,
+				offsets:     offsets,
+				inputs:      inputs,
+			})
 		}
+	}
+	return requests
+}
+
+// fetchBacklogs adds the backlogs to u.sinks. The requests share a deadline, as in fetchOffsets.
+func (u *upstreamPoll) fetchBacklogs(ctx context.Context, requests []backlogRequest) {
+	limited, cancel := context.WithTimeout(ctx, upstreamTimeout)
+	defer cancel()
+	responses := make([]backlogResponse, len(requests))
+	requestConcurrently(len(requests), func(n int) { responses[n] = u.fetchBacklog(limited, requests[n]) })
+	for n, request := range requests {
+		response := responses[n]
+		u.noteDeniedInputs(ctx, request.inputs, response.inputsErr)
+		progress := u.sinks[request.name]
+		progress.backlog = response.backlog
+		if !response.inputs.polledAt.IsZero() {
+			progress.inputs = response.inputs
+		}
+		u.sinks[request.name] = progress
 	}
 }
 
-// mayBeRunning reports whether the group of an application has members, or is unavailable for now.
-func (u *upstreamPoll) mayBeRunning(ctx context.Context, application string) bool {
-	if err := u.offsetsOf(ctx, application).err; err != nil {
-		return !isPermanentError(ctx, err)
+// fetchBacklog runs concurrently, so it must not change u.
+func (u *upstreamPoll) fetchBacklog(ctx context.Context, request backlogRequest) backlogResponse {
+	if !u.mayBeRunning(ctx, request) {
+		return backlogResponse{}
 	}
-	limited, cancel := context.WithTimeout(ctx, upstreamTimeout)
-	defer cancel()
-	hasMembers, err := u.instance.cluster.HasMembers(limited, application)
+	unknown := writerBacklog{exists: true, from: moldau.NoTimestamp, withoutSkipping: moldau.NoTimestamp}
+	if !request.offsets.isComplete {
+		return backlogResponse{backlog: unknown}
+	}
+	polled, err := u.fetchInputs(ctx, request.inputs)
+	if err != nil {
+		unknown.exists = !isPermanentError(ctx, err)
+		return backlogResponse{backlog: unknown, inputsErr: err}
+	}
+	return backlogResponse{backlog: u.backlogOf(request.inputs, polled), inputs: polled}
+}
+
+// mayBeRunning reports whether the group of an application has members, or is unavailable for now.
+func (u *upstreamPoll) mayBeRunning(ctx context.Context, request backlogRequest) bool {
+	if err := request.offsets.err; err != nil {
+		return cluster.IsRetriable(err) // a denial stays one after the deadline of ctx
+	}
+	hasMembers, err := u.instance.cluster.HasMembers(ctx, request.application)
 	if err != nil {
 		return !isPermanentError(ctx, err)
 	}
 	return hasMembers
 }
 
-// backlogOf returns the backlog of some inputs among the offsets of an application, and their positions.
-func (u *upstreamPoll) backlogOf(
-	ctx context.Context, offsets upstreamOffsets, inputs []committedOffset,
-) (writerBacklog, upstreamInputs) {
-	unknown := writerBacklog{exists: true, from: moldau.NoTimestamp, withoutSkipping: moldau.NoTimestamp}
-	if !offsets.isComplete {
-		return unknown, upstreamInputs{}
-	}
-	polled, err := u.fetchInputs(ctx, inputs)
-	if err != nil {
-		unknown.exists = !isPermanentError(ctx, err)
-		return unknown, upstreamInputs{}
-	}
+// backlogOf returns the backlog of some inputs of an application, given their positions.
+func (u *upstreamPoll) backlogOf(inputs []committedOffset, polled upstreamInputs) writerBacklog {
 	now := moldau.Timestamp(polled.polledAt.UnixMilli())
 	backlog := writerBacklog{from: maxTimestamp, withoutSkipping: maxTimestamp}
 	for _, o := range inputs {
@@ -87,7 +130,7 @@ func (u *upstreamPoll) backlogOf(
 			backlog.withoutSkipping = min(backlog.withoutSkipping, o.progress.floor)
 		}
 	}
-	return backlog, polled
+	return backlog
 }
 
 // backlogTime returns the time from which the named writer has unprocessed input, or maxTimestamp.
@@ -118,7 +161,7 @@ type denial struct {
 
 // noteDenial keeps a permanent error in denials for deniedPollDelay.
 func (u *upstreamPoll) noteDenial(ctx context.Context, denials map[string]denial, key string, err error) {
-	if isPermanentError(ctx, err) {
+	if _, isNoted := denials[key]; !isNoted && isPermanentError(ctx, err) {
 		denials[key] = denial{err: err, at: u.at}
 	}
 }
