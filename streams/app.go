@@ -247,7 +247,8 @@ func (a *App) Run(ctx context.Context) error { return a.run(ctx, runUntilCancele
 // would have, and the highest time of the input once that has been idle for their Config.IdleTimeout.
 // Until then, an input partition without records keeps all their windows open. So does input that
 // arrives in that time, until the next run: its results would be late otherwise. Delete the group of a
-// job that will not run again.
+// job that will not run again, after they have read its output. An application that cannot see the
+// group gets only the time that the job had reached before its last records.
 func (a *App) RunToEnd(ctx context.Context) error { return a.run(ctx, runToEnd) }
 
 // CatchUp is like RunToEnd for an input that continues, as in a job that runs every few minutes. It

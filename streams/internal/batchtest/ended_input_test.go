@@ -3,6 +3,7 @@ package batchtest
 import (
 	"testing"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams"
 )
 
@@ -134,4 +135,81 @@ func TestDeadLettersOfRepeatedRunsToEnd(t *testing.T) {
 		r.settle()
 	}
 	r.expectAll(20)
+}
+
+// The reader has seen the job's group, and restarts after its deletion.
+func TestLimitOfRunToEndIsLiftedAfterTheGroupIsDeleted(t *testing.T) {
+	forEachJob(t, func(t *testing.T, job, reader textRun) {
+		job.putRange("other", 0, 9, "a")
+		job.runBounded(false /* keepOpen */)
+		reader.settle()
+		reader.cluster.ExpireOffsets("job")
+		reader.restartAll()
+		reader.advance(idleTimeout / 2)
+		reader.expectCounted(0)
+		reader.advance(idleTimeout)
+		reader.expectCounted(9)
+	})
+}
+
+func TestLimitOfRunToEndIsLiftedWithoutPermissionForTheInput(t *testing.T) {
+	forEachJob(t, func(t *testing.T, job, reader textRun) {
+		reader.instances[0].deniedTopic = "other"
+		job.putRange("other", 0, 9, "a")
+		job.runBounded(false /* keepOpen */)
+		reader.advance(idleTimeout)
+		reader.expectCounted(9)
+	})
+}
+
+// The reader has only the headers. That of the second run has the end of the first.
+func TestLimitOfRunToEndIsLiftedWithoutTheGroup(t *testing.T) {
+	t.Parallel()
+	for _, mode := range []string{"denied", "mirrored", "CatchUp"} {
+		t.Run(mode, func(t *testing.T) {
+			origin := newTextRun(t, 2)
+			job := origin.startApplication("job", 1, routePlan(t, "other"))
+			for _, last := range []int{8, 9} {
+				origin.putRange("other", last-1, last, "a")
+				job.runBounded(false /* keepOpen */)
+			}
+			r := origin.another()
+			if mode == "mirrored" {
+				r = newTextRun(t, 2)
+				records, _, err := origin.cluster.Committed(moldau.TopicPartition{Topic: "in"}, 0)
+				r.must(err)
+				for _, one := range records {
+					r.sendTo("in", 0, one)
+				}
+			}
+			r.start(1, finalCounts(t, byKey).Plan(), textConfig())
+			r.instances[0].seesOnlyOwnGroup = mode != "mirrored"
+			for range 3 {
+				if mode == "CatchUp" {
+					r.elapsed += idleTimeout
+					r.runBounded(true /* keepOpen */)
+				} else {
+					r.advance(idleTimeout)
+				}
+			}
+			r.expectCounted(1)
+		})
+	}
+}
+
+// Ordinary producers are behind the job, and pause until its limit has been lifted.
+func TestLiftedLimitForgetsNoProducer(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 2)
+	job := r.startApplication("job", 1, routePlan(t, "other"))
+	r.putRange("other", 30, 31, "a")
+	job.runBounded(false /* keepOpen */)
+	r.putRange("in", 0, 1, "a")
+	r.put("other", 0, minute(32), "a")
+	job.runBounded(false /* keepOpen */)
+	r.start(1, finalCounts(t, byKey).Plan(), textConfig())
+	r.advance(2 * idleTimeout)
+	r.advance(2 * idleTimeout)
+	r.put("in", 0, minute(2), "a")
+	r.expectAll(6)
 }

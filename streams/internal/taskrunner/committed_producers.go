@@ -14,7 +14,8 @@ import (
 //     applications have written.
 //
 // Writers of dead letters get the room that is left, and are not counted if there is none. Absent writers come
-// last. If they do not fit, the number is committed even if it is 0, so that no poll waits for their entries.
+// last, with the unlimited watermarks. If they do not fit, the number is committed even if it is 0, so that no
+// poll waits for their entries.
 
 // minProducerBytes is the room that every partition of an input topic has for those entries. It suffices
 // for three applications whose IDs have up to 240 bytes, and a few small entries.
@@ -66,6 +67,9 @@ func (t *Task) fitProducerEntries(p *inputPartition) {
 	room -= entryBytes(appendTimeEntry) + entryBytes(jumpStartEntry) + entryBytes(jumpRecordsEntry)
 	absentBytes := 0
 	for entry := range p.clock.absentWriters {
+		absentBytes += entryBytes(entry)
+	}
+	for entry := range p.clock.unlimitedEntries {
 		absentBytes += entryBytes(entry)
 	}
 	p.clock.omitsAbsentWriters = absentBytes > max(room, 0)

@@ -31,7 +31,7 @@ func (s *progressSnapshot) markIdlePartitions(previous *progressSnapshot, config
 		timedOut[id] = p.hasCaughtUp(before) && p.quiet >= config.IdleTimeout
 		activeTopics[id.Topic] = activeTopics[id.Topic] || !timedOut[id]
 	}
-	s.liftUpstreamLimits(activeTopics, config)
+	s.liftUpstreamLimits(activeTopics)
 	for id, source := range s.inputPartitions() {
 		p := s.partitions[id]
 		isAwaited, limit := s.awaitsUpstream(p, source)

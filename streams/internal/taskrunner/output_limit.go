@@ -14,8 +14,10 @@ import (
 //   - Each partition that feeds an output commits a limit. For an input topic, that is the watermark which
 //     App.CatchUp would have. A repartition partition takes the lowest limit of its writers once it has
 //     processed their records.
-//   - Headers and polls yield the lower of a sink's watermark and these limits.
-//   - A reader ignores the limits when the input has been idle for its own Config.IdleTimeout.
+//   - Headers and polls yield a sink's watermark and these limits. A reader takes the lowest, and also
+//     commits the watermark, because the writer's group may be deleted.
+//   - A reader ignores the limits when the writer has been idle for the reader's Config.IdleTimeout. Input
+//     that the reader cannot see counts as idle.
 //   - Run and CatchUp remove a limit when their watermark has passed the raised one.
 
 // outputLimitEntry names the entry with a partition's limit.
@@ -116,11 +118,26 @@ func (s *progressSnapshot) publishedWatermark(sink *Sink, lowest moldau.Timestam
 	return lowest
 }
 
-// upstreamEnd describes an upstream sink whose watermark has a limit. It is zero for any other.
+// unlimitedEntry names the entry with producerTime.unlimited for the named writer.
+func unlimitedEntry(name string) string { return hashedEntry(partitionEntryPrefix+"h", name) }
+
+// unlimitedEntries yields that entry for each producer whose watermark has a limit.
+func (c *sourceClock) unlimitedEntries(yield func(string, moldau.Timestamp) bool) {
+	for _, producer := range c.producers {
+		if producer.unlimited > producer.confirmed && !yield(unlimitedEntry(producer.name), producer.unlimited) {
+			return
+		}
+	}
+}
+
+// upstreamEnd has what a poll says about the limit of an upstream sink.
 type upstreamEnd struct {
 	isLimited bool
-	watermark moldau.Timestamp // without the limit
+	watermark moldau.Timestamp // without the limit; only if isLimited
 	activeAt  moldau.Timestamp // the wall-clock time of the last bounded run that found new records
+	// isIdle is set if the reader sees no input that the writer has yet to process, or has found lately.
+	isIdle   bool
+	isLifted bool // it is idle, and its output topics have been quiet for the idle timeout
 }
 
 // limitUpstreamWatermark applies the limits in the offsets of a sink's inputs to its watermark.
@@ -137,23 +154,35 @@ func limitUpstreamWatermark(watermark moldau.Timestamp, inputs []committedOffset
 	return limited, upstreamEnd{isLimited: true, watermark: watermark, activeAt: activeAt}
 }
 
-// liftUpstreamLimits ignores the limits of the writers whose input and output have been quiet for the idle
-// timeout. activeTopics has the input topics that have not been.
-func (s *progressSnapshot) liftUpstreamLimits(activeTopics map[string]bool, config *Config) {
+// liftUpstreamLimits marks the writers whose input and output have been quiet for the idle timeout.
+// activeTopics has the input topics that have not been.
+func (s *progressSnapshot) liftUpstreamLimits(activeTopics map[string]bool) {
 	isActive := make(map[upstreamSink]bool)
 	for topic, writers := range s.writers {
 		for sink := range writers.sinks {
 			isActive[sink] = isActive[sink] || activeTopics[topic]
 		}
 	}
-	now := moldau.Timestamp(s.at.UnixMilli())
 	for sink, hasOutput := range isActive {
 		upstream := s.upstream[sink.String()]
-		hasInput := upstream.pending || saturate.Millis(now-upstream.end.activeAt) < config.IdleTimeout
-		if upstream.end.isLimited && !hasInput && !hasOutput {
-			upstream.watermark = max(upstream.watermark, upstream.end.watermark)
-			s.upstream[sink.String()] = upstream
-		}
+		upstream.end.isLifted = upstream.end.isIdle && !hasOutput
+		s.upstream[sink.String()] = upstream
+	}
+}
+
+// followUpstreamEnd notes the unlimited watermark of a producer, and advances it there if its limit is lifted.
+// That does not count as hearing of it, which would make the partition forget the other producers.
+func (t *Task) followUpstreamEnd(producer *producerTime, end upstreamEnd) {
+	if end.isLimited && end.watermark > producer.unlimited {
+		producer.unlimited = end.watermark
+		t.commitNeeded = true
+	}
+	// Other producers may keep the topic from being quiet.
+	isSilent := saturate.Millis(t.worker.now-producer.heardAt) >= t.worker.instance.config.IdleTimeout
+	isLifted := end.isLifted || (end.isIdle && isSilent)
+	if isLifted && producer.unlimited > producer.confirmed {
+		producer.confirmed = producer.unlimited
+		t.commitNeeded = true
 	}
 }
 
@@ -161,12 +190,15 @@ func (s *progressSnapshot) liftUpstreamLimits(activeTopics map[string]bool, conf
 func (s *progressSnapshot) upstreamEndOf(p partitionProgress, source *Flow) moldau.Timestamp {
 	highest := moldau.NoTimestamp
 	for sink, isActive := range s.writers[p.Topic].sinks {
-		end := s.upstream[sink.String()].end
-		if sink.mayChangeTimestampsFor(source) {
-			end.watermark = min(end.watermark, p.entries.get(producerEntryPrefix+ordinaryProducers))
+		unlimited := p.entries.get(unlimitedEntry(sink.String()))
+		if end := s.upstream[sink.String()].end; end.isLimited {
+			unlimited = max(unlimited, end.watermark)
 		}
-		if isActive && end.isLimited {
-			highest = max(highest, end.watermark)
+		if sink.mayChangeTimestampsFor(source) {
+			unlimited = min(unlimited, p.entries.get(producerEntryPrefix+ordinaryProducers))
+		}
+		if isActive {
+			highest = max(highest, unlimited)
 		}
 	}
 	return highest

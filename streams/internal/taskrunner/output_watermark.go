@@ -26,8 +26,27 @@ import (
 
 // watermarkHeaderKey names that header. Its value is text: the watermark in Unix milliseconds, a hash
 // of the topic, and an upstreamSink or a deadLetterWriterName, separated by spaces. The hash exposes a
-// header that another program has copied to another topic.
+// header that another program has copied to another topic. If the watermark has a limit (output_limit.go),
+// limitPrefix and the limit replace the second field of the upstreamSink.
 const watermarkHeaderKey = "moldau.watermark"
+
+// limitPrefix tells a limit from the numbers that earlier versions have in its place.
+const limitPrefix = "<"
+
+// cutLimit returns the name of the writer in a watermark header, and the limit or maxTimestamp.
+func cutLimit(text string) (name string, limit moldau.Timestamp) {
+	id, rest, _ := strings.Cut(text, "/")
+	rest, hasLimit := strings.CutPrefix(rest, limitPrefix)
+	if !hasLimit {
+		return text, maxTimestamp
+	}
+	field, rest, _ := strings.Cut(rest, "/")
+	millis, err := strconv.ParseInt(field, 10, 64)
+	if err != nil {
+		return text, maxTimestamp
+	}
+	return id + "/0/" + rest, moldau.Timestamp(millis)
+}
 
 // WithoutWatermarkHeader returns the headers that the operators gave a record of an output topic.
 func WithoutWatermarkHeader(headers []moldau.Header) []moldau.Header {
@@ -92,14 +111,20 @@ func (w *outputWriter) addTo(buffer *producer.Buffer, r *record.Record) {
 
 // withHeader returns r with a watermark header. The result is valid until the next call.
 func (w *outputWriter) withHeader(r *record.Record) *record.Record {
-	watermark := moldau.NoTimestamp
+	progress := sinkProgress{lowest: moldau.NoTimestamp, published: moldau.NoTimestamp}
 	// It is maxTimestamp if the poll has found no input for the sink, as for a pattern without
 	// topics. Sending that would make all later records late.
-	if s := w.latest.Load(); s != nil && s.sinks[w.sink].published != maxTimestamp {
-		watermark = s.sinks[w.sink].published
+	if s := w.latest.Load(); s != nil && s.sinks[w.sink].lowest != maxTimestamp {
+		progress = s.sinks[w.sink]
 	}
-	w.headers.value = strconv.AppendInt(w.headers.value[:0], int64(watermark), 10)
-	w.headers.value = append(w.headers.value, w.suffix...)
+	if progress.published == progress.lowest || w.sink.ID == deadLetterSinkID {
+		w.headers.value = strconv.AppendInt(w.headers.value[:0], int64(progress.published), 10)
+		w.headers.value = append(w.headers.value, w.suffix...)
+	} else {
+		before, after, _ := strings.Cut(w.suffix, "/0/")
+		w.headers.value = fmt.Appendf(w.headers.value[:0], "%d%s/%s%d/%s",
+			int64(progress.lowest), before, limitPrefix, int64(progress.published), after)
+	}
 	return w.headers.tag(r, watermarkHeaderKey)
 }
 
@@ -120,15 +145,16 @@ func (t *Task) stripWatermarkHeader(in *Input) {
 	if err != nil {
 		return
 	}
-	if len(parts[2]) > maxWriterNameBytes {
-		t.logLongWriterName(in.inputPartition, parts[2])
+	name, limit := cutLimit(parts[2])
+	if len(name) > maxWriterNameBytes {
+		t.logLongWriterName(in.inputPartition, name)
 		return
 	}
-	if isDeadLetterWriter(parts[2]) {
-		t.followDeadLetterWriter(in, parts[2], moldau.Timestamp(watermark))
+	if isDeadLetterWriter(name) {
+		t.followDeadLetterWriter(in, name, moldau.Timestamp(watermark))
 		return
 	}
-	sink, ok := parseUpstreamSink(parts[2])
+	sink, ok := parseUpstreamSink(name)
 	if !ok {
 		return
 	}
@@ -140,7 +166,8 @@ func (t *Task) stripWatermarkHeader(in *Input) {
 	}
 	// The partition keeps a separate event time for each upstream sink that writes it.
 	upstream := in.upstreamProducer(sink, t.worker.now)
-	upstream.confirmed = max(upstream.confirmed, moldau.Timestamp(watermark)) // the time that this producer has reached
+	upstream.confirmed = max(upstream.confirmed, min(moldau.Timestamp(watermark), limit))
+	upstream.unlimited = max(upstream.unlimited, moldau.Timestamp(watermark))
 	// current is the producer to which the rest of the batch belongs. If its timestamps may have
 	// been changed, they may be behind the upstream watermark. The records then also hold back the
 	// time, like those of the ordinary producers, which send no watermark.
@@ -181,10 +208,14 @@ func (t *Task) followUpstreamSinks(p *inputPartition, s *progressSnapshot) {
 				progress = atStart
 			}
 		}
-		if isPolled && progress.watermark > upstream.confirmed {
+		if !isPolled {
+			continue
+		}
+		if progress.watermark > upstream.confirmed {
 			upstream.confirmed = progress.watermark
 			upstream.heardAt = t.worker.now
 			t.commitNeeded = true
 		}
+		t.followUpstreamEnd(upstream, progress.end)
 	}
 }

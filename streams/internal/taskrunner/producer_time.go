@@ -44,6 +44,9 @@ type producerTime struct {
 	// of the two.
 	mayChangeTimestamps bool
 	isOmitted           bool // the last commit had no room for its entry
+	// unlimited is the watermark of an upstream application without its limit (output_limit.go). It counts
+	// only if it is after the confirmed time.
+	unlimited moldau.Timestamp
 
 	// Wall-clock times:
 	confirmedAt moldau.Timestamp // when the producer was last seen at the confirmed time

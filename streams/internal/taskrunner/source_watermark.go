@@ -109,6 +109,7 @@ func (p *inputPartition) producer(name string, now moldau.Timestamp) *producerTi
 			confirmed:   moldau.NoTimestamp,
 			last:        moldau.NoTimestamp,
 			expected:    moldau.NoTimestamp,
+			unlimited:   moldau.NoTimestamp,
 			confirmedAt: now,
 			lastAt:      now,
 		}
@@ -301,6 +302,7 @@ func (p *inputPartition) addClockEntries(to entries) {
 	}
 	if !p.clock.omitsAbsentWriters {
 		maps.Copy(to, p.clock.absentWriters)
+		maps.Insert(to, p.clock.unlimitedEntries)
 	}
 	if p.readsAppendTime() {
 		to[appendTimeEntry] = 0 // only its presence counts
@@ -351,7 +353,9 @@ func (t *Task) restoreClock(p *inputPartition, from entries) {
 	}
 	for name, at := range from.withPrefix(producerEntryPrefix) {
 		if sink, ok := parseUpstreamSink(name); ok {
-			p.upstreamProducer(sink, now).confirmed = at
+			upstream := p.upstreamProducer(sink, now)
+			upstream.confirmed = at
+			upstream.unlimited = from.get(unlimitedEntry(name))
 		} else if isDeadLetterWriter(name) {
 			p.producer(name, now).confirmed = at
 		} else {

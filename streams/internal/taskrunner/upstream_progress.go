@@ -163,16 +163,18 @@ func (u *upstreamPoll) progressOf(
 ) upstreamProgress {
 	offsets := u.offsetsOf(ctx, sink.application)
 	if !offsets.isComplete {
-		return upstreamProgress{watermark: moldau.NoTimestamp, pending: true}
+		end := upstreamEnd{isIdle: isPermanentError(ctx, offsets.err)}
+		return upstreamProgress{watermark: moldau.NoTimestamp, end: end, pending: true}
 	}
 	committed := sink.watermarkIn(offsets.current)
 	inputs := sink.inputsIn(offsets.current)
 	watermark, end := limitUpstreamWatermark(committed, inputs)
 	isAhead := watermark > reached || u.holdsRecordsBack(inputs, committed)
-	// Only a reader whose timestamps may differ from the writer's needs to know more in that case.
+	// Only a reader whose timestamps may differ from the writer's, or that may lift a limit, needs to know more
+	// in that case.
 	mayChangeTimestamps := sink.mayBeRetimed || u.instance.plan.extractsTimestamps()
-	if isAhead && !mayChangeTimestamps {
-		return upstreamProgress{watermark: watermark, end: end, pending: true}
+	if isAhead && !mayChangeTimestamps && !end.isLimited {
+		return upstreamProgress{watermark: watermark, pending: true}
 	}
 	positions, err := u.fetchInputs(ctx, inputs)
 	u.noteDeniedInputs(ctx, inputs, err)
@@ -180,11 +182,15 @@ func (u *upstreamPoll) progressOf(
 	hasBacklog := !positions.hasReachedEndsOf(positions)
 	isUnknown := err != nil && (isDirect || !isPermanentError(ctx, err))
 	progress.pending = isAhead || hasBacklog || isUnknown
+	mayHaveInput := hasBacklog || (err != nil && !isPermanentError(ctx, err))
 	if !progress.pending {
 		// The application has nothing to do, but it may be waiting for another one that is down.
 		u.followWriters(ctx, inputs, false /* isDirect */)
 		progress.pending = slices.ContainsFunc(inputs, u.awaitsWriter)
+		mayHaveInput = progress.pending
 	}
+	sinceLastRun := u.at.Sub(time.UnixMilli(int64(end.activeAt)))
+	progress.end.isIdle = !mayHaveInput && sinceLastRun >= u.instance.config.IdleTimeout
 	return progress
 }
 
