@@ -150,6 +150,13 @@ func TestRetriedDeadLettersDoNotHoldTheWatermark(t *testing.T) {
 			}
 		}
 		first.settle()
+		if !isBounded { // the reader advances in steps of the idle timeout
+			if closed := len(first.read("out")); closed < 8 {
+				t.Errorf("%d windows have closed, want at least 8", closed)
+			}
+			retry.advance(idleTimeout / 2)
+			first.settle()
+		}
 		first.expectCounted(9)
 	}
 }
@@ -377,7 +384,7 @@ func TestRetiredDeadLetterWriterReleasesItsReader(t *testing.T) {
 	}
 }
 
-// The high watermark is beyond the end of each run, as with a producer that always has an open transaction.
+// A producer has an open transaction during each run.
 func TestCatchUpReleasesADeadLetterWriterBeforeTheHighWatermark(t *testing.T) {
 	t.Parallel()
 	r := newTextRun(t, 1)
@@ -387,11 +394,12 @@ func TestCatchUpReleasesADeadLetterWriterBeforeTheHighWatermark(t *testing.T) {
 	r.put("other", 0, minute(0), "bad")
 	writer.settle()
 	r.start(1, finalCounts(t, byKey).Plan(), textConfig())
-	r.instances[0].longerTopic = "in"
 	for m := range 10 {
 		r.put("in", 0, minute(m), "a")
 		r.elapsed += idleTimeout
+		abort := r.putUncommitted("in", 0, minute(m))
 		r.runBounded(true /* keepOpen */)
+		abort()
 	}
 	r.expectCounted(1 + 9)
 }

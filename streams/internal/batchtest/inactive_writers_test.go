@@ -394,15 +394,19 @@ func TestIdleWriterThatIsAheadIsForgotten(t *testing.T) {
 	r.expectCounted(1 + 9)
 }
 
-// The reader has an extractor. After some runs without input, the writer is down and another input continues.
+// The reader moves timestamps ahead. After some runs without input, the writer is down and another input continues.
 func TestRepeatedCatchUpKeepsItsOnlyWriter(t *testing.T) {
 	t.Parallel()
 	r := newTextRun(t, 2)
 	writer := r.startWriter("writer")
 	r.putRange("writer", 0, 1, "a")
-	r.put("writer", 0, minute(2), "dropped")
 	writer.advance(idleTimeout)
-	r.start(1, extractingCounts(t), textConfig())
+	b := streams.NewBuilder()
+	later := func(r streams.Record[string, string], _ time.Time) time.Time {
+		return time.UnixMilli(int64(r.Timestamp)).Add(10 * time.Minute)
+	}
+	writeFinalCounts(byKey(textSource(b, "in").WithRecordTimestampExtractor(later)))
+	r.start(1, build(t, b).Plan(), textConfig())
 	catchUp := func() {
 		for range 4 {
 			r.elapsed += 2 * idleTimeout

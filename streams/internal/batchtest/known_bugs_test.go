@@ -26,6 +26,12 @@ func (r textRun) must(err error) {
 
 // putAborted writes a record in a transaction that is aborted.
 func (r textRun) putAborted(topic string, partition int32, at time.Time) {
+	abort := r.putUncommitted(topic, partition, at)
+	abort()
+}
+
+// putUncommitted writes a record in a transaction that stays open until abort is called.
+func (r textRun) putUncommitted(topic string, partition int32, at time.Time) (abort func()) {
 	ctx := r.t.Context()
 	identity, err := r.cluster.InitProducer(ctx, "aborting", time.Minute)
 	r.must(err)
@@ -40,8 +46,10 @@ func (r textRun) putAborted(topic string, partition int32, at time.Time) {
 	to := moldau.TopicPartition{Topic: topic, Partition: partition}
 	_, err = r.cluster.Produce(ctx, "aborting", []cluster.Batch{{TopicPartition: to, Records: batch}})
 	r.must(err)
-	_, err = r.cluster.EndTransaction(ctx, cluster.Transaction{ID: "aborting", Identity: identity}, false)
-	r.must(err)
+	return func() {
+		_, err := r.cluster.EndTransaction(ctx, cluster.Transaction{ID: "aborting", Identity: identity}, false)
+		r.must(err)
+	}
 }
 
 func (r textRun) expectValues(want ...string) {

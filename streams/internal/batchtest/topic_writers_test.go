@@ -53,8 +53,10 @@ func TestSecondUpstreamWriterLaterInTheBacklog(t *testing.T) {
 		r.start(int(partitions), finalCounts(t, byKey).Plan(), textConfig())
 		r.advance(idleTimeout)
 		r.advance(idleTimeout)
-		r.expectCounted(1501) // both writers are idle
-		r.expectAll(1503)
+		r.expectCounted(2) // both writers have paused
+		r.feed(early, 1500, 1500)
+		r.expectCounted(1503)
+		r.expectAll(1504)
 	}
 }
 
