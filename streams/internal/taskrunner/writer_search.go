@@ -20,21 +20,17 @@ import (
 // background and has no deadline, because canceling a request closes a connection that others share.
 
 const (
-	// searchInterval is the time between two searches. It is longer on a cluster with more than
-	// listedGroupsPerSecond groups for each of its seconds, and while no task commits anything new.
-	searchInterval        = 5 * time.Second
-	idleSearchInterval    = time.Minute
-	listedGroupsPerSecond = 200
+	// searchInterval is the time between two searches. It is longer while no task commits anything new.
+	searchInterval     = 5 * time.Second
+	idleSearchInterval = time.Minute
 	// minSearchRetryDelay is the delay after a failed search. It doubles up to idleSearchInterval.
 	minSearchRetryDelay = 250 * time.Millisecond
 	// maxSearchHold is how long the watermark of a topic waits for a search that fails or does not end.
 	maxSearchHold = 10 * time.Second
 	// deniedSearchDelay is the time before a search repeats a denied request, which the broker may log.
 	deniedSearchDelay = time.Hour
-	// A search inspects the new groups, and on average repeatedInspections others, but at most
-	// maxRepeatedInspections.
-	repeatedInspections    = 4
-	maxRepeatedInspections = 64
+	// A search inspects the new groups, and at most this many others.
+	maxRepeatedInspections = 16
 )
 
 // outputEntryPrefix and the hash of an output topic name the entry that has the topic's sink: its ID, and
@@ -91,7 +87,6 @@ type searchResult struct {
 }
 
 type listedGroup struct {
-	listedAt  time.Time               // for the first time
 	inspectAt time.Time               // zero until it has been inspected
 	outputs   map[string]upstreamSink // by the hash of the topic
 }
@@ -176,15 +171,10 @@ func (pp *progressPoller) searchDelay() time.Duration {
 			return 0
 		}
 	}
-	interval := searchIntervalFor(len(w.groups))
 	if pp.changedAt.Before(w.startedAt) {
-		return max(interval, idleSearchInterval)
+		return idleSearchInterval
 	}
-	return interval
-}
-
-func searchIntervalFor(groups int) time.Duration {
-	return max(searchInterval, time.Duration(groups)*time.Second/listedGroupsPerSecond)
+	return searchInterval
 }
 
 // awaitSearch waits for the end of a search that is running.
@@ -219,13 +209,10 @@ func (pp *progressPoller) searchGroups(ctx context.Context, known map[string]lis
 		maps.Copy(groups, known)
 	}
 	for _, name := range names {
-		group := known[name]
-		group.listedAt = cmp.Or(group.listedAt, now)
-		groups[name] = group
+		groups[name] = known[name]
 	}
 	delete(groups, pp.instance.config.Application)
 	due := dueGroups(groups, now)
-	period := searchIntervalFor(len(groups)) * time.Duration(len(groups)) / repeatedInspections
 	for n, offsets := range pp.fetchGroups(ctx, due) {
 		group := groups[due[n]]
 		switch {
@@ -233,10 +220,8 @@ func (pp *progressPoller) searchGroups(ctx context.Context, known map[string]lis
 			group.inspectAt = now.Add(deniedSearchDelay)
 		case offsets.err != nil:
 			result.err = cmp.Or(result.err, offsets.err)
-		case offsets.isEmpty || !offsets.isComplete: // it may be starting
-			group.inspectAt = now.Add(min(period, now.Sub(group.listedAt)))
 		default:
-			group.inspectAt = now.Add(period)
+			group.inspectAt = now
 		}
 		if offsets.isComplete {
 			group.outputs = outputsIn(offsets.current, due[n])
@@ -247,7 +232,7 @@ func (pp *progressPoller) searchGroups(ctx context.Context, known map[string]lis
 	return result
 }
 
-// dueGroups returns the groups to inspect.
+// dueGroups returns the groups to inspect: the new ones, and the others in turn.
 func dueGroups(groups map[string]listedGroup, now time.Time) []string {
 	var first, repeated []string
 	for name, group := range groups {
