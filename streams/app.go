@@ -94,10 +94,13 @@ type Config struct {
 	// the older ones that were written before it.
 	MaxTaskIdle time.Duration
 	// ArrivalOrder processes each record without waiting for older ones, like max.task.idle.ms=-1, so
-	// that a slow or failed instance does not delay the others. Windows and stream-stream joins still
-	// follow the watermarks and lose nothing, but a stream-table join may see an older or newer row.
+	// that the other instances go on processing while one is slow or has failed. Windows and
+	// stream-stream joins lose nothing, but close only when that instance's input has been processed.
+	// Stream-table joins, ToTable, a time to live and processors can give other results.
+	//
 	// Tasks also read past a transaction that has been open in a repartition topic for 100 ms longer
-	// than CommitInterval, and come back to its records if it commits.
+	// than CommitInterval, and come back to its records if it commits. Consumers of the output
+	// partitions that it has written still wait; see TransactionTimeout.
 	ArrivalOrder bool
 	// IdleTimeout is how long an input partition may have no records before it stops holding back
 	// the watermark, the event time that all input has reached. If it later receives records for
@@ -243,12 +246,10 @@ func (a *App) Run(ctx context.Context) error { return a.run(ctx, runUntilCancele
 // run, Run or RunToEnd continue with the newer records. Those that belong to a window that was emitted
 // are late; see CatchUp.
 //
-// The end does not reach the applications that read the output. They get the watermark that CatchUp
-// would have, and the highest time of the input once that has been idle for their Config.IdleTimeout.
-// Until then, an input partition without records keeps all their windows open. So does input that
-// arrives in that time, until the next run: its results would be late otherwise. Delete the group of a
-// job that will not run again, after they have read its output. An application that cannot see the
-// group gets only the time that the job had reached before its last records.
+// RunToEnd closes only this application's windows. Applications that read its output close their last
+// ones when it has no unprocessed input, and its input and output have been quiet for their
+// Config.IdleTimeout. A reader that cannot see its group may leave those windows open. If a job will
+// not run again, delete its group after they have read its output, and before you delete its input.
 func (a *App) RunToEnd(ctx context.Context) error { return a.run(ctx, runToEnd) }
 
 // CatchUp is like RunToEnd for an input that continues, as in a job that runs every few minutes. It

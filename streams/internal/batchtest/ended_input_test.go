@@ -213,3 +213,28 @@ func TestLiftedLimitForgetsNoProducer(t *testing.T) {
 	r.put("in", 0, minute(2), "a")
 	r.expectAll(6)
 }
+
+// The end of the first job does not end the input of a slower producer in the same partition.
+func TestChainOfRunsToEndWaitsForASlowerProducer(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 2)
+	r.createTopic("middle", 2)
+	first := r.startApplication("first", 1, copyPlan(t, "other", "middle"))
+	second := r.startApplication("second", 1, copyPlan(t, "middle", "in"))
+	r.start(1, finalCounts(t, byValue).Plan(), textConfig())
+	for m := range 4 {
+		r.put("other", 0, minute(100+m), "a")
+		r.put("other", 0, minute(100+m), "d")
+	}
+	first.runBounded(false /* keepOpen */)
+	for round := range 2 {
+		for m := 3 * round; m < 3*(round+1); m++ {
+			r.put("middle", 0, minute(m), "a")
+			r.put("middle", 1, minute(m), "d")
+		}
+		second.runBounded(false /* keepOpen */)
+		r.advance(idleTimeout)
+		r.advance(idleTimeout)
+	}
+	r.expectAll(20)
+}

@@ -50,7 +50,7 @@ type deadLetterProgress struct {
 }
 
 // collectDeadLetterProgress sets s.deadLetters, and adds sink to s.sinks.
-func (s *progressSnapshot) collectDeadLetterProgress(sink *Sink, config *Config) {
+func (s *progressSnapshot) collectDeadLetterProgress(sink *Sink) {
 	active := make(map[int]bool)
 	committed := maxTimestamp
 	for _, source := range s.sources {
@@ -83,9 +83,10 @@ func (s *progressSnapshot) collectDeadLetterProgress(sink *Sink, config *Config)
 			committed = min(committed, progress.lowest)
 		}
 	}
-	progress := sinkProgress{lowest: min(committed, s.deadLetters.watermark), published: moldau.NoTimestamp}
-	if !config.runsToEnd() { // whose watermarks do not hold for later runs
-		progress.published = progress.lowest
+	progress := sinkProgress{lowest: min(committed, s.deadLetters.watermark)}
+	progress.published = progress.lowest
+	for _, open := range s.openWatermarks { // the raised watermarks of RunToEnd do not hold for later runs
+		progress.published = min(progress.published, open.watermark)
 	}
 	s.sinks[sink] = progress
 }

@@ -43,7 +43,7 @@ func (s *progressSnapshot) markIdlePartitions(previous *progressSnapshot, config
 		if s.isAtRunEnd(p) && !config.KeepOpen {
 			p.idle = true
 			p.upstreamLimit = maxTimestamp
-			p.upstreamEnd = s.upstreamEndOf(p, source)
+			p.upstreamEnd = s.upstreamEndOf(p)
 		}
 		s.partitions[id] = p
 	}

@@ -186,20 +186,22 @@ func (t *Task) followUpstreamEnd(producer *producerTime, end upstreamEnd) {
 	}
 }
 
-// upstreamEndOf returns the time that p has if the input of its writers has ended too.
-func (s *progressSnapshot) upstreamEndOf(p partitionProgress, source *Flow) moldau.Timestamp {
-	highest := moldau.NoTimestamp
-	for sink, isActive := range s.writers[p.Topic].sinks {
-		unlimited := p.entries.get(unlimitedEntry(sink.String()))
-		if end := s.upstream[sink.String()].end; end.isLimited {
+// upstreamEndOf returns the time that p has if the input of its writers has ended too. It returns NoTimestamp
+// if none of them has a limit.
+func (s *progressSnapshot) upstreamEndOf(p partitionProgress) moldau.Timestamp {
+	lowest := maxTimestamp
+	isLimited := false
+	for name, reached := range p.entries.withPrefix(producerEntryPrefix) {
+		unlimited := p.entries.get(unlimitedEntry(name))
+		// The polled watermark may be that of a later run, whose records are beyond the end of this one.
+		if end := s.upstream[name].end; end.isLimited && p.offset >= p.HighWatermark {
 			unlimited = max(unlimited, end.watermark)
 		}
-		if sink.mayChangeTimestampsFor(source) {
-			unlimited = min(unlimited, p.entries.get(producerEntryPrefix+ordinaryProducers))
-		}
-		if isActive {
-			highest = max(highest, unlimited)
-		}
+		isLimited = isLimited || unlimited > reached
+		lowest = min(lowest, max(reached, unlimited))
 	}
-	return highest
+	if !isLimited {
+		return moldau.NoTimestamp
+	}
+	return lowest
 }

@@ -215,7 +215,7 @@ func (pp *progressPoller) poll(ctx context.Context, now func() time.Time) error 
 	pp.holdWatermarksForNewTopics(ctx, previous, snapshot)
 	snapshot.collectSinkWatermarks(pp.instance.plan)
 	if sink := pp.instance.deadLetterSink; sink != nil {
-		snapshot.collectDeadLetterProgress(sink, config)
+		snapshot.collectDeadLetterProgress(sink)
 	}
 	pp.latest.Store(snapshot)
 	return nil
