@@ -54,6 +54,7 @@ func TestOutdatedControllerVotesButDoesNotLead(t *testing.T) {
 	if testing.Short() {
 		t.Skip("restarts nodes many times")
 	}
+	const tooOld = "its build is too old to lead"
 	synctest.Test(t, func(t *testing.T) {
 		c := startDedicatedControllers(t)
 		c.awaitVoters(1, 2, 3)
@@ -62,7 +63,7 @@ func TestOutdatedControllerVotesButDoesNotLead(t *testing.T) {
 			c.stop(old)
 			c.node(old).Adapt = func(e *env.Env) { e.Net = level3Net{e.Net} }
 			c.start(old)
-			for _, takeDown := range []func(ident.BrokerID){c.stop, c.kill, c.stop, c.kill} {
+			replaceController := func(takeDown func(ident.BrokerID)) {
 				settle()
 				previous := c.controller()
 				takeDown(previous)
@@ -71,13 +72,21 @@ func TestOutdatedControllerVotesButDoesNotLead(t *testing.T) {
 				}
 				c.start(previous)
 			}
+			for range 2 {
+				replaceController(c.stop)
+				replaceController(c.kill)
+			}
+			// A voter logs the candidate only if it has noticed the leader's exit before the request arrives.
+			for n := 0; n < 50 && c.countLogged(tooOld) == 0; n++ {
+				replaceController(c.kill)
+			}
 			settle()
 			c.stop(old)
 			c.node(old).Adapt = nil
 			c.start(old)
 			settle()
 		}
-		if c.countLogged("its build is too old to lead") == 0 {
+		if c.countLogged(tooOld) == 0 {
 			t.Error("no node has logged the outdated candidate")
 		}
 	})
