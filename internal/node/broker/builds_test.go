@@ -59,10 +59,14 @@ func TestOutdatedControllerVotesButDoesNotLead(t *testing.T) {
 		c := startDedicatedControllers(t)
 		c.awaitVoters(1, 2, 3)
 		c.raiseMoldauVersion(c.client(kgo.SeedBrokers("10.0.0.4:9092")), 4)
+		restartAs := func(id ident.BrokerID, adapt func(*env.Env)) {
+			c.stop(id)
+			settle() // a restart in no time could overtake the last Hello of the previous build
+			c.node(id).Adapt = adapt
+			c.start(id)
+		}
 		for old := ident.BrokerID(1); old <= 3; old++ {
-			c.stop(old)
-			c.node(old).Adapt = func(e *env.Env) { e.Net = level3Net{e.Net} }
-			c.start(old)
+			restartAs(old, func(e *env.Env) { e.Net = level3Net{e.Net} })
 			replaceController := func(takeDown func(ident.BrokerID)) {
 				settle()
 				previous := c.controller()
@@ -81,9 +85,7 @@ func TestOutdatedControllerVotesButDoesNotLead(t *testing.T) {
 				replaceController(c.kill)
 			}
 			settle()
-			c.stop(old)
-			c.node(old).Adapt = nil
-			c.start(old)
+			restartAs(old, nil)
 			settle()
 		}
 		if c.countLogged(tooOld) == 0 {
