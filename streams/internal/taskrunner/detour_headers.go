@@ -75,14 +75,9 @@ func (w *DetourWriter) Send(to *Topic, r *record.Record) error {
 	w.step.value = binary.AppendVarint(w.step.value, int64(t.inputTime(w.detour, r)-r.Timestamp))
 	w.step.value = binary.AppendVarint(w.step.value, int64(r.Timestamp-written))
 	w.step.value = binary.AppendVarint(w.step.value, int64(t.mergeDelay(w.detour)))
-	d := w.detour
-	// The step of an asynchronous result may precede feederStep.
-	continuesInput := d.lastWriteStep >= d.feederStep || d.lastWriteStep == t.step
-	if continuesInput {
+	if t.noteDetourWrite(w.detour, w.origin.value) {
 		w.step.value = binary.AppendVarint(w.step.value, 1)
-		d.lastContinuingStep = max(d.lastContinuingStep, t.step)
 	}
-	d.lastWriteStep = t.step
 	tagged := w.step.tag(w.origin.tag(r, originHeaderKey), stepHeaderKey)
 	tagged.Timestamp = written
 	// A sub-topology without stores gets more tasks when its input grows, but the detour keeps its

@@ -50,11 +50,14 @@ type detour struct {
 	isBypassed       bool
 
 	// One input record may result in several records in the detour; see detour_timers.go.
-	postponesTimers    bool // it leads to a processor
+	postponesTimers    bool // it leads to a processor, possibly through further detours
 	feederStep         step // in which the feeders have begun to process their last input record
 	lastContinuingStep step // no later step has written a record with continuesInput
-	lastReadStep       step // has written the last record that the task has processed
-	mayContinue        bool // the next record may result from the same input record as that one
+	lastReadStep       step // no later step has written a result of the input record that was read last
+	mayContinue        bool // the next record may result from the same input record as the last
+	// lastOrigin is a checksum of the origin of the last record written. It is in the offset metadata,
+	// and nil unless the detour postpones timers and follows another.
+	lastOrigin *moldau.Timestamp
 }
 
 // openDetours must run before the operators are built.
@@ -64,12 +67,16 @@ func (t *Task) openDetours() {
 			continue
 		}
 		t.stepCounter = t.metadataEntry(detourStepEntry)
-		t.detours = append(t.detours, &detour{
+		d := &detour{
 			flow:          source.Flow,
 			id:            crc32.ChecksumIEEE([]byte(source.Topic)),
 			feederTime:    moldau.NoTimestamp,
 			lastWriteStep: *t.stepCounter - 1, // the last committed step
-		})
+		}
+		if t.sub.commitsLastOrigin(d.flow) {
+			d.lastOrigin = t.metadataEntry(lastOriginEntry(d.flow))
+		}
+		t.detours = append(t.detours, d)
 		delete(t.metadata, detourStepEntry+"/"+source.Topic) // only earlier versions use it
 	}
 	if len(t.detours) > 0 {

@@ -1,6 +1,7 @@
 package taskrunner
 
 import (
+	"hash/crc32"
 	"math"
 	"slices"
 
@@ -14,6 +15,10 @@ import (
 //
 // The writer cannot know that a record is the last one. It marks those that continue the results of
 // their predecessor's input record, and the reader looks ahead.
+//
+// If the results pass several detours in a row, each of those postpones the timers. A detour waits for
+// the one before it, so all results are written to it before the first is read. That takes several
+// steps, between which the task may commit and move to another instance.
 
 // continuationMergeTime is the time in the merge key of a record that continues the results of its
 // predecessor's input record. It is below all keys and bounds, so the record waits for no other input.
@@ -29,13 +34,51 @@ type postponedTimers struct {
 func (t *Task) openDetourTimers(d *detour) {
 	// If the detour leads to one processor, Build has ensured that no other runs ahead of it. The
 	// timers of such a processor would fall behind its records.
-	processors := t.sub.Operators[StreamTimeOperator]
-	d.postponesTimers = processors != nil && slices.Contains(processors.Watermark.Sources, d.flow)
+	d.postponesTimers = t.sub.leadsToProcessor(d.flow)
 	d.feederStep = t.step
 	// The previous owner may have stopped between the results of any input record.
 	d.lastContinuingStep = t.step - 1
 	d.lastReadStep = d.lastWriteStep
 	d.mayContinue = d.postponesTimers
+}
+
+// leadsToProcessor reports whether the records of a detour reach a processor, directly or through
+// further detours.
+func (s *Subtopology) leadsToProcessor(detour *Flow) bool {
+	processors := s.Operators[StreamTimeOperator]
+	if processors == nil {
+		return false
+	}
+	passesOn := func(next Source) bool {
+		return next.Flow.IsDetour && slices.Contains(next.Flow.Feeders, detour) && s.leadsToProcessor(next.Flow)
+	}
+	return slices.Contains(processors.Watermark.Sources, detour) || slices.ContainsFunc(s.Sources, passesOn)
+}
+
+// commitsLastOrigin reports whether f is a detour that has a lastOrigin.
+func (s *Subtopology) commitsLastOrigin(f *Flow) bool {
+	followsDetour := slices.ContainsFunc(f.Feeders, func(feeder *Flow) bool { return feeder.IsDetour })
+	return f.IsDetour && followsDetour && s.leadsToProcessor(f)
+}
+
+func lastOriginEntry(detour *Flow) string { return hashedEntry("/origin", detour.Topic) }
+
+// noteDetourWrite must be called for each record that is written to d, with its origin header. It reports
+// whether the previous record in d results from the same input record.
+func (t *Task) noteDetourWrite(d *detour, origin []byte) (continuesInput bool) {
+	// The step of an asynchronous result may precede feederStep.
+	continuesInput = d.lastWriteStep >= d.feederStep || d.lastWriteStep == t.step
+	if d.lastOrigin != nil && len(origin) > 0 {
+		// The mark of the feeder's record is not enough, because a filter may have dropped its predecessors.
+		checksum := moldau.Timestamp(crc32.ChecksumIEEE(origin))
+		continuesInput = continuesInput || (t.In.continuesInput && checksum == *d.lastOrigin)
+		*d.lastOrigin = checksum
+	}
+	if continuesInput {
+		d.lastContinuingStep = max(d.lastContinuingStep, t.step)
+	}
+	d.lastWriteStep = t.step
+	return continuesInput
 }
 
 // postponesTimersFor reports whether in is the lane of a detour that leads to a processor.
@@ -45,11 +88,19 @@ func (t *Task) postponesTimersFor(in *Input) bool {
 
 // noteDetourRecord must be called before the task processes the record of in.
 func (t *Task) noteDetourRecord(in *Input) {
+	if in.continuesInput {
+		for _, d := range in.fedDetours { // an asynchronous operator may write the result later
+			d.lastContinuingStep = t.step
+		}
+	}
 	for _, d := range t.detours {
 		if d.postponesTimers && d.lane == in {
 			// A crashed owner with a faster wall clock may have used steps that no commit will reach.
 			d.lastReadStep = min(in.detourStep, t.step)
 			d.mayContinue = d.lastReadStep <= d.lastContinuingStep
+			if d.lastOrigin != nil { // later steps may have written the other results
+				d.lastReadStep = max(d.lastReadStep, d.lastContinuingStep)
+			}
 		}
 	}
 }

@@ -94,6 +94,11 @@ func requiredEntries(sub *Subtopology) []string {
 	for _, storeName := range sub.CommittedTimes { // such as how far the rows of a table have expired
 		names = append(names, committedTimeEntry(storeName))
 	}
+	for _, source := range sub.Sources {
+		if sub.commitsLastOrigin(source.Flow) {
+			names = append(names, lastOriginEntry(source.Flow))
+		}
+	}
 	for _, sink := range sub.WatermarkSinks {
 		names = append(names, sinkEntry(sink.ID))
 	}

@@ -68,9 +68,10 @@ func (t *Task) Suspend() SuspendedRecord {
 			// If the record has passed a topic through which the task sends records to itself (a
 			// detour), or repartition topics, these say from which input records it results.
 			detourHeaders: detourHeaders{
-				origin:     slices.Clone(in.origin),
-				causes:     slices.Clone(in.causes),
-				mergeDelay: in.mergeDelay,
+				origin:         slices.Clone(in.origin),
+				causes:         slices.Clone(in.causes),
+				mergeDelay:     in.mergeDelay,
+				continuesInput: in.continuesInput,
 			},
 			suspended: true,
 		}
