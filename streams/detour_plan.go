@@ -20,20 +20,31 @@ import (
 // timestamps a copy must not overtake its original, or a stream could find its own update in a
 // table. A Flow describes a source to the runtime.
 
+// detourRules is a version of the rules that say which detours are possible. An application cannot start
+// if it loses a detour that has records. Build therefore applies the versions in order, each to the
+// sub-topologies that still take turns.
+type detourRules int
+
+const (
+	basicDetourRules   detourRules = iota + 1 // each detour has its own topic
+	sharedDetourRules                         // adds shared topics, stream-stream joins, and processors before the branches
+	currentDetourRules                        // adds standard types such as time.Time
+)
+
 // addDetours adds detours to each sub-topology that then no longer takes turns.
 func (b *Builder) addDetours() {
-	// An application cannot start if it loses a detour that has records. Earlier versions of the
-	// library had only basic detours with a topic each, so the others must not take their place.
-	basic := b.possibleDetours(true /* isBasic */)
+	basic := b.possibleDetours(basicDetourRules)
 	b.addSuitableDetours(withSeparateTopics(b.omitUselessDetours(basic)))
 
-	// The second attempt prefers the upstream detours. They can more often share a topic, and fewer
+	// The later attempts prefer the upstream detours. They can more often share a topic, and fewer
 	// operators precede them that could make them unsuitable.
-	downstreamFirst := b.possibleDetours(false /* isBasic */)
-	slices.Reverse(downstreamFirst)
-	useful := b.omitUselessDetours(downstreamFirst)
-	slices.Reverse(useful)
-	b.addSuitableDetours(b.withSharedTopics(useful))
+	for _, rules := range []detourRules{sharedDetourRules, currentDetourRules} {
+		downstreamFirst := b.possibleDetours(rules)
+		slices.Reverse(downstreamFirst)
+		useful := b.omitUselessDetours(downstreamFirst)
+		slices.Reverse(useful)
+		b.addSuitableDetours(b.withSharedTopics(useful))
+	}
 }
 
 // addSuitableDetours adds the groups of each sub-topology in which they end the turns, and keep the results.
@@ -49,7 +60,7 @@ func (b *Builder) addSuitableDetours(groups []detourGroup) {
 		hasInvalidName := source.isDetour() && ident.CheckTopicName(source.topic) != nil
 		return hasInvalidName || g.takesTurns(source) || g.mergesWithOwnOrigin(source) || g.cannotKeepOrder(source)
 	})
-	if !groups[0][0].isBasic {
+	if groups[0][0].rules != basicDetourRules {
 		changesTies := func(source *node) bool { return g.changesTies(source, before) }
 		unsuitable = append(unsuitable, filterNodes(g.sources, changesTies)...)
 		// An asynchronous operator must neither lose its concurrency, nor gain some that a timer would notice.
@@ -119,8 +130,8 @@ func (b *Builder) withSharedTopics(detours []*detour) (groups []detourGroup) {
 }
 
 // possibleDetours returns the detours that the sub-topologies with turns offer, and that can carry
-// their records. The upstream ones come first. It sets their field isBasic.
-func (b *Builder) possibleDetours(isBasic bool) []*detour {
+// their records. The upstream ones come first. It sets their field rules.
+func (b *Builder) possibleDetours(rules detourRules) []*detour {
 	var offered []*detour
 	g := newWaitGraph(splitSubtopologies(b.nodes))
 	takingTurns := filterNodes(g.sources, g.takesTurns)
@@ -130,10 +141,10 @@ func (b *Builder) possibleDetours(isBasic bool) []*detour {
 		}
 	}
 	for _, d := range offered {
-		d.isBasic = isBasic
+		d.rules = rules
 	}
 	return slices.DeleteFunc(offered, func(d *detour) bool {
-		if isBasic && d.to.startsStreamJoin {
+		if rules == basicDetourRules && d.to.startsStreamJoin {
 			return true
 		}
 		if g.separatesUpdatesFromLookup(d) || !d.serdesPreserveRecords() {
@@ -241,7 +252,7 @@ func (g *flowGraph) cannotKeepOrder(source *node) bool {
 		return false
 	}
 	beforeOrBeside := slices.Concat(ancestorsInTask(source.detourFrom...), g.pathsOfCopies(source))
-	if source.isBasicDetour && hasProcessor(beforeOrBeside) { // the second attempt considers it again
+	if source.detourRules == basicDetourRules && hasProcessor(beforeOrBeside) { // the second attempt considers it again
 		return true
 	}
 	// A record that a timer or a clock emits has no input record. Behind a detour it would be an

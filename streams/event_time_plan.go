@@ -59,7 +59,7 @@ func newWaitGraph(subs [][]*node) *flowGraph {
 				Topic:              n.topic,
 				ExtractsTimestamps: n.sourceSettings.extractTime != nil,
 				IsDetour:           n.isDetour(),
-				IsBasicDetour:      n.isBasicDetour,
+				IsBasicDetour:      n.detourRules == basicDetourRules,
 			}
 		}
 	}
@@ -246,7 +246,7 @@ func (g *flowGraph) rankSources() {
 		for _, detour := range filterNodes(g.sources, (*node).isDetour) {
 			feeders := g.sourcesFeeding(detour)
 			followsN := slices.Contains(feeders, n) && !slices.ContainsFunc(feeders, isUnranked)
-			if followsN && !detour.isBasicDetour {
+			if followsN && detour.detourRules != basicDetourRules {
 				visit(detour)
 			}
 		}

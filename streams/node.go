@@ -95,10 +95,10 @@ type node struct {
 	// read only after a commit, so to keep timestamp order each direct record would wait for one.
 	// With a detour, the task writes both topics without waiting, and merges them when it reads
 	// them back.
-	offeredDetours       []*detour // for its inputs; Build adds those that are needed
-	parentsBeforeDetours []*node   // nil unless Build has added one of those
-	detourFrom           []*node   // for the source of a detour, the nodes whose records it continues
-	isBasicDetour        bool      // for the source of a detour; see detour.isBasic
+	offeredDetours       []*detour   // for its inputs; Build adds those that are needed
+	parentsBeforeDetours []*node     // nil unless Build has added one of those
+	detourFrom           []*node     // for the source of a detour, the nodes whose records it continues
+	detourRules          detourRules // for the source of a detour, those by which it was chosen
 }
 
 // aggregatesWindows reports whether n is a windowed aggregation or a TopNWindows.

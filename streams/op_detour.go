@@ -17,10 +17,9 @@ import (
 // its predecessor, and that takes a commit. With a detour, the task writes both topics without
 // waiting, and merges them by timestamp. Build decides which inputs get one; see docs/adr/0074.
 type detour struct {
-	name     string // starts the names of its nodes and its topic
-	from, to *node  // the edge of the graph that it replaces
-	// isBasic says that earlier versions of the library choose this detour too, and may read its topic.
-	isBasic bool
+	name     string      // starts the names of its nodes and its topic
+	from, to *node       // the edge of the graph that it replaces
+	rules    detourRules // by which Build considers or has chosen it
 	// serdesPreserveRecords reports whether the serdes can carry the records unchanged. It may call
 	// them.
 	serdesPreserveRecords func() bool
@@ -59,12 +58,12 @@ func (s Stream[K, V]) detourOfLastChild() *detour {
 		d.boundValues = values
 	}
 	// Without a declared serde, Builder.UseJSON may supply JSON. A type that encodes itself can
-	// lose data that way, as time.Time loses its location. That is accepted only if the user has
-	// chosen the serde.
+	// lose data that way. That is accepted only if the user has chosen the serde.
 	isKeySerdeDeclared := s.keys != nil
 	isValueSerdeDeclared := s.values != nil
 	d.serdesPreserveRecords = func() bool {
-		return survivesRoundTrip(keys, isKeySerdeDeclared) && survivesRoundTrip(values, isValueSerdeDeclared)
+		keepsKeys := survivesRoundTrip(keys, isKeySerdeDeclared, d.rules)
+		return keepsKeys && survivesRoundTrip(values, isValueSerdeDeclared, d.rules)
 	}
 	d.route = func(sink, source *node, isShared bool) sourceOpener {
 		// The operator becomes a child of source. In its old place, a handler writes to the topic.
@@ -96,9 +95,19 @@ func newDetourSinkWriter[K, V any](
 	t *taskrunner.Task, sink *node, detour *taskrunner.DetourWriter, keys serde.Serde[K], values serde.Serde[V],
 ) *sinkWriter[K, V] {
 	w := newSinkWriter(t, sink.topic, true /* internal */, keys, values)
-	w.keys = roundTripCheckingSerde[K]{Serde: w.keys, part: "key"}
-	w.values = roundTripCheckingSerde[V]{Serde: w.values, part: "value"}
-	w.route = func(_ *Record[K, V], to *taskrunner.Topic, raw *record.Record) error { return detour.Send(to, raw) }
+	checkedKeys := checkRoundTrips(w.keys, "key")
+	checkedValues := checkRoundTrips(w.values, "value")
+	w.keys, w.values = checkedKeys, checkedValues
+	w.route = func(r *Record[K, V], to *taskrunner.Topic, raw *record.Record) error {
+		var locations taskrunner.Locations
+		if !r.NullKey {
+			locations.Key = checkedKeys.description
+		}
+		if !r.NullValue {
+			locations.Value = checkedValues.description
+		}
+		return detour.Send(to, raw, locations)
+	}
 	return w
 }
 
@@ -173,7 +182,7 @@ func (detours detourGroup) add(b *Builder) {
 func (detours detourGroup) replaceEdges(sinks []*node, source *node) {
 	source.topic = detours.topic()
 	source.hasInternalTopic = true
-	source.isBasicDetour = detours[0].isBasic
+	source.detourRules = detours[0].rules
 	for i, d := range detours {
 		sinks[i].topic = source.topic
 		sinks[i].hasInternalTopic = true

@@ -6,8 +6,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math/big"
+	"net/netip"
 	"reflect"
 	"strings"
+	"time"
 
 	"github.com/moldau/moldau/streams/internal/deepcopy"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
@@ -25,11 +28,17 @@ import (
 // because Build can only predict that, with survivesRoundTrip.
 type roundTripCheckingSerde[T any] struct {
 	serde.Serde[T]
-	part string // "key" or "value"
+	part        string // "key" or "value"
+	locations   *deepcopy.Locations[T]
+	description []byte // of the locations in the last value
+}
+
+func checkRoundTrips[T any](s serde.Serde[T], part string) *roundTripCheckingSerde[T] {
+	return &roundTripCheckingSerde[T]{Serde: s, part: part, locations: deepcopy.NewLocations[T]()}
 }
 
 // Append fails in a way that Config.OnFailure cannot skip, because the operator would have got the record.
-func (s roundTripCheckingSerde[T]) Append(dst []byte, v T) (b []byte, err error) {
+func (s *roundTripCheckingSerde[T]) Append(dst []byte, v T) (b []byte, err error) {
 	err = taskrunner.Try(func() (err error) { // turns a panic of the serde into an error
 		b, err = s.appendVerified(dst, v)
 		return err
@@ -42,7 +51,7 @@ func (s roundTripCheckingSerde[T]) Append(dst []byte, v T) (b []byte, err error)
 		taskrunner.ErrInternalLoss, s.part, err)
 }
 
-func (s roundTripCheckingSerde[T]) appendVerified(dst []byte, v T) ([]byte, error) {
+func (s *roundTripCheckingSerde[T]) appendVerified(dst []byte, v T) ([]byte, error) {
 	b, err := s.Serde.Append(dst, v)
 	if err != nil {
 		return b, fmt.Errorf("encode: %w", err)
@@ -54,14 +63,42 @@ func (s roundTripCheckingSerde[T]) appendVerified(dst []byte, v T) ([]byte, erro
 	if change := deepcopy.FindChange(v, decoded); change != "" {
 		return b, fmt.Errorf("in a round trip, %s", change)
 	}
-	return b, nil
+	s.description, err = s.locations.Describe(s.description[:0], v, decoded)
+	return b, err
+}
+
+// locationRestoringSerde decodes the keys or values of a detour, and gives their times the locations
+// that they had.
+type locationRestoringSerde[T any] struct {
+	serde.Serde[T]
+	locations   *deepcopy.Locations[T]
+	description func() []byte // of the locations in the current record
+}
+
+func restoreLocations[T any](s serde.Serde[T], description func() []byte) serde.Serde[T] {
+	return &locationRestoringSerde[T]{Serde: s, locations: deepcopy.NewLocations[T](), description: description}
+}
+
+func (s *locationRestoringSerde[T]) Decode(b []byte) (T, error) {
+	v, err := s.Serde.Decode(b)
+	description := s.description()
+	if err != nil || len(description) == 0 {
+		return v, err
+	}
+	restored := new(v) // keeps v off the heap for the other records
+	err = s.locations.Restore(restored, description)
+	return *restored, err
 }
 
 // survivesRoundTrip reports whether values can be expected to survive a round trip through s.
 // isDeclared is set if the user has chosen s for the stream, and not just JSON as the default.
-func survivesRoundTrip[T any](s serde.Serde[T], isDeclared bool) bool {
+func survivesRoundTrip[T any](s serde.Serde[T], isDeclared bool, rules detourRules) bool {
 	if _, isJSON := s.(typeChecker); isJSON { // serde.JSON implements that interface
-		check := jsonRoundTrip{trustsMarshalers: isDeclared, seen: make(map[jsonVisit]bool)}
+		check := jsonRoundTrip{
+			trustsMarshalers:    isDeclared,
+			trustsStandardTypes: rules >= currentDetourRules,
+			seen:                make(map[jsonVisit]bool),
+		}
 		return check.keeps(reflect.TypeFor[T](), false /* isAddressable */)
 	}
 	// A serde whose encoding depends on its topic may need a schema registry, and the topology must not
@@ -90,10 +127,10 @@ func emptyValue[T any]() (v T) {
 
 // jsonRoundTrip finds out whether encoding/json restores all the data of a type.
 type jsonRoundTrip struct {
-	// trustsMarshalers accepts the types that encode and decode themselves. They may lose data, as
-	// time.Time does with its location.
-	trustsMarshalers bool
-	seen             map[jsonVisit]bool // ends the recursion of a recursive type
+	// trustsMarshalers accepts the types that encode and decode themselves. They may lose data.
+	trustsMarshalers    bool
+	trustsStandardTypes bool               // accepts those for which isLosslessStandardType is true
+	seen                map[jsonVisit]bool // ends the recursion of a recursive type
 }
 
 // jsonVisit is a type that jsonRoundTrip has reached. Its encoding depends on both fields.
@@ -116,7 +153,8 @@ func (j jsonRoundTrip) keeps(t reflect.Type, isAddressable bool) bool {
 	}
 	decodesItself := implements[json.Unmarshaler](t) || implements[encoding.TextUnmarshaler](t)
 	if encodesItself || decodesItself {
-		return j.trustsMarshalers && encodesItself && decodesItself
+		isTrusted := j.trustsMarshalers || (j.trustsStandardTypes && isLosslessStandardType(t))
+		return isTrusted && encodesItself && decodesItself
 	}
 	switch t.Kind() {
 	case reflect.Pointer, reflect.Slice:
@@ -124,6 +162,12 @@ func (j jsonRoundTrip) keeps(t reflect.Type, isAddressable bool) bool {
 	case reflect.Array:
 		return j.keeps(t.Elem(), isAddressable)
 	case reflect.Map:
+		// A map compares the pointers and the monotonic clock readings in its keys, so a lookup could
+		// miss a restored key.
+		hasIdentity := t.Key() == reflect.TypeFor[time.Time]() || t.Key().Kind() == reflect.Pointer
+		if hasIdentity && !j.trustsMarshalers {
+			return false
+		}
 		keepsKeys := isJSONMapKey(t.Key()) && j.keeps(t.Key(), false /* isAddressable */)
 		return keepsKeys && j.keeps(t.Elem(), false /* isAddressable */)
 	case reflect.Struct:
@@ -132,6 +176,16 @@ func (j jsonRoundTrip) keeps(t reflect.Type, isAddressable bool) bool {
 		return false
 	}
 	return true
+}
+
+// isLosslessStandardType reports whether t is a type with marshalers whose values a detour keeps. Among
+// the others, json.RawMessage loses its spaces, net.IP its length, and big.Float its precision.
+func isLosslessStandardType(t reflect.Type) bool {
+	switch reflect.Zero(t).Interface().(type) {
+	case time.Time, netip.Addr, netip.AddrPort, netip.Prefix, big.Int, big.Rat:
+		return true
+	}
+	return false
 }
 
 // hasJSONMarshaler reports whether t itself, and not just a pointer to it, has a marshaler.

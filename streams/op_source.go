@@ -124,6 +124,10 @@ func initSource[K, V any](
 				in := &sourceDecoder[K, V]{task: t, extractTime: extract, next: next}
 				in.keys, in.values = topicSerdes(topic, n.hasInternalTopic, &in.record.Headers, keys, values)
 				in.keySchemas = newKeySchemaCheck(t, n, topic, in.keys)
+				if n.isDetour() {
+					in.keys = restoreLocations(in.keys, func() []byte { return t.In.Locations().Key })
+					in.values = restoreLocations(in.values, func() []byte { return t.In.Locations().Value })
+				}
 				// Prefetching needs equal key bytes in the topic and in the store.
 				if !dependsOnTopic(keys) {
 					in.prefetch = prefetch

@@ -1,7 +1,10 @@
 package batchtest
 
 import (
+	"encoding/json"
 	"errors"
+	"math/big"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -46,7 +49,11 @@ func TestNoDetourThatChangesValues(t *testing.T) {
 		count int
 	}
 	type dynamic struct{ Fields map[string]any }
-	type zoned struct{ At time.Time }
+	type standard struct {
+		At     *time.Time
+		From   netip.Addr
+		Amount *big.Int
+	}
 	type shadowed struct {
 		plain
 		Name string
@@ -57,7 +64,8 @@ func TestNoDetourThatChangesValues(t *testing.T) {
 		"a field tagged -":        hasDetourFor[omitted](t, nil),
 		"an unexported field":     hasDetourFor(t, serde.JSON[unexported]()),
 		"an interface":            hasDetourFor[dynamic](t, nil),
-		"a time zone":             hasDetourFor[zoned](t, nil),
+		"times as map keys":       hasDetourFor[map[time.Time]int](t, nil),
+		"raw JSON":                hasDetourFor[json.RawMessage](t, nil),
 		"a shadowed field":        hasDetourFor[shadowed](t, nil),
 		"an encoder that fails":   hasDetourFor(t, serde.Of(refuse, serde.Int64.Decode)),
 		"a serde with no encoder": hasDetourFor(t, serde.Of(nil, serde.Int64.Decode)),
@@ -66,8 +74,8 @@ func TestNoDetourThatChangesValues(t *testing.T) {
 			t.Errorf("a value with %s gets a detour", name)
 		}
 	}
-	if !hasDetourFor[plain](t, nil) || !hasDetourFor(t, serde.JSON[zoned]()) {
-		t.Error("a plain struct, or a time with a declared serde, gets no detour")
+	if !hasDetourFor[plain](t, nil) || !hasDetourFor[standard](t, nil) {
+		t.Error("a plain struct, or one with standard types, gets no detour")
 	}
 	unreachable := func([]byte, int64) ([]byte, error) { return nil, serde.ErrTemporary }
 	if !hasDetourFor(t, serde.Of(unreachable, serde.Int64.Decode)) {
@@ -75,7 +83,7 @@ func TestNoDetourThatChangesValues(t *testing.T) {
 	}
 }
 
-// payment has a time, with which JSON is trusted only if the user has declared it.
+// payment has a time, whose location JSON does not keep.
 type payment struct {
 	At    time.Time
 	Value int64
@@ -89,7 +97,7 @@ func (g *generator) lookUpOwnSumsAsPayments(s *generatedStream, values serde.Ser
 	readers := withParity(s, 1)
 	payments := streams.MapValues(readers.Stream, toPayment).WithValueSerde(values)
 	joined := streams.JoinTable(payments, updates.GroupByKey().Reduce(sum), func(p payment, row int64) int64 {
-		if p.At.Format(time.RFC3339Nano) != toPayment(p.Value).At.Format(time.RFC3339Nano) {
+		if p.At.String() != toPayment(p.Value).At.String() {
 			return 0
 		}
 		return pair(p.Value, row)
@@ -97,15 +105,14 @@ func (g *generator) lookUpOwnSumsAsPayments(s *generatedStream, values serde.Ser
 	return derive(joined, batchLookup(readers.want, batchFold(updates.want, sum), false), "ownSumsAsPayments", s)
 }
 
-// This is the remedy that docs/develop/streams/event-time.md gives for a value with a time.
-func TestDeclaredSerdeEndsTurns(t *testing.T) {
+func TestValuesWithTimeTakeNoTurns(t *testing.T) {
 	t.Parallel()
 	for _, values := range []serde.Serde[payment]{nil, serde.JSON[payment]()} {
 		in := newLoopInput(1, 100)
 		in.b.UseJSON()
 		r, plan := in.start(t, in.lookUpOwnSumsAsPayments(in.stream(2, 3, 4, 5), values))
-		if isDeclared := values != nil; takesTurns(plan) == isDeclared {
-			t.Errorf("with a declared serde: %v, the plan takes turns: %v", isDeclared, takesTurns(plan))
+		if takesTurns(plan) {
+			t.Errorf("with a declared serde: %v, the plan takes turns", values != nil)
 		}
 		r.sendWithFaults()
 		if err := r.compare(true, r.read); err != nil {

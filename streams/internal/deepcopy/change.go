@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/big"
+	"net/netip"
 	"reflect"
 	"sync"
 	"time"
@@ -16,7 +17,7 @@ import (
 // It compares unexported fields too, except those of Protobuf messages. It ignores the fields of
 // structs that stand for a resource, such as a connection pool, or for immutable data, such as a
 // Protobuf descriptor. It accepts nil for an empty slice or map, and another representation of the
-// same time, number or raw JSON. Of a time zone, only the offset counts.
+// same time, number or raw JSON. Of a time zone, only the offset counts; see Locations.
 func FindChange[T any](original, decoded T) string {
 	values := [2]T{original, decoded}
 	a := reflect.ValueOf(&values[0]).Elem()
@@ -87,6 +88,8 @@ func (f *changeFinder) compareStructs(a, b reflect.Value) string {
 			return fmt.Sprintf(" changes from %v to %v", x.Round(0), other)
 		}
 		return ""
+	case *netip.Addr, *netip.AddrPort, *netip.Prefix:
+		return changedUnless(a.Equal(b))
 	case *big.Rat:
 		return changedUnless(x.Cmp(y.(*big.Rat)) == 0)
 	case *big.Float:

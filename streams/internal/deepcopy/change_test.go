@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"math"
 	"math/big"
+	"net/netip"
 	"strings"
 	"testing"
 	"time"
@@ -55,6 +56,7 @@ func TestFindChange(t *testing.T) {
 		"time zone":        {FindChange(precise.In(time.FixedZone("", 3600)), precise), "value changes from"},
 		"map key":          {FindChange(map[string]int{"a": 1}, map[string]int{"A": 1}), "loses a key"},
 		"dynamic type":     {FindChange[any](1, 1.0), "from type int to float64"},
+		"address":          {FindChange(netip.IPv6Loopback(), netip.Addr{}), "value changes"},
 		"bytes":            {FindChange([]byte("ab"), []byte("ac")), "value[1] changes"},
 		"length":           {FindChange([]int{1}, []int{1, 2}), "2 instead of 1"},
 	} {

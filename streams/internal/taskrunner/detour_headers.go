@@ -25,8 +25,9 @@ const (
 	// of a timer or a commit.
 	originHeaderKey = "moldau.origin"
 	// stepHeaderKey tells when a record was written to a detour. The value has signed varints: the
-	// number of the step, and the fields timeShift, loweredBy and mergeDelay of detourHeaders. A 1
-	// follows for continuesInput. Earlier versions ignore all but the first two or four.
+	// number of the step, and the fields timeShift, loweredBy and mergeDelay of detourHeaders. Then
+	// come 1 or 0 for continuesInput, the size of Locations.Key, and both parts of Locations. Missing
+	// fields are zero, and earlier versions ignore those that they do not know.
 	stepHeaderKey = "moldau.step"
 	// causesHeaderKey tells from which steps a copy results. The value has causeBytes for each: the ID
 	// of a detour, the partition number of the task, and the number of the step. An element with the
@@ -41,6 +42,12 @@ const (
 	// the time of that record, or the detours of other tasks would find it too early.
 	inputTimePartition = -1
 )
+
+// Locations describes the locations of the times in a record of a detour; see deepcopy.Locations.
+type Locations struct{ Key, Value []byte }
+
+// Locations returns those of the record that is being decoded.
+func (in *Input) Locations() Locations { return in.locations }
 
 // DetourWriter sends the records of a task through a detour.
 type DetourWriter struct {
@@ -62,7 +69,7 @@ func (t *Task) NewDetourWriter(topic string) *DetourWriter {
 func (w *DetourWriter) IsBypassed() bool { return w.detour.isBypassed }
 
 // Send copies r to the task's own partition of the detour's topic, if it has one.
-func (w *DetourWriter) Send(to *Topic, r *record.Record) error {
+func (w *DetourWriter) Send(to *Topic, r *record.Record, locations Locations) error {
 	t := w.task
 	w.origin.value = w.origin.value[:0]
 	if topic, partition, offset, ok := t.RecordOrigin(); ok {
@@ -75,8 +82,15 @@ func (w *DetourWriter) Send(to *Topic, r *record.Record) error {
 	w.step.value = binary.AppendVarint(w.step.value, int64(t.inputTime(w.detour, r)-r.Timestamp))
 	w.step.value = binary.AppendVarint(w.step.value, int64(r.Timestamp-written))
 	w.step.value = binary.AppendVarint(w.step.value, int64(t.mergeDelay(w.detour)))
+	var continues int64
 	if t.noteDetourWrite(w.detour, w.origin.value) {
-		w.step.value = binary.AppendVarint(w.step.value, 1)
+		continues = 1
+	}
+	w.step.value = binary.AppendVarint(w.step.value, continues)
+	if len(locations.Key)+len(locations.Value) > 0 {
+		w.step.value = binary.AppendVarint(w.step.value, int64(len(locations.Key)))
+		w.step.value = append(w.step.value, locations.Key...)
+		w.step.value = append(w.step.value, locations.Value...)
 	}
 	tagged := w.step.tag(w.origin.tag(r, originHeaderKey), stepHeaderKey)
 	tagged.Timestamp = written
@@ -218,6 +232,7 @@ type detourHeaders struct {
 	loweredBy  moldau.Timestamp // from the timestamp in the topic of a detour to that of the record
 	mergeDelay moldau.Timestamp // from the timestamp of that input record to its mergeTime
 	causes     []byte
+	locations  Locations
 	// continuesInput is set if the previous record in a detour results from the same input record.
 	continuesInput bool
 }
@@ -246,8 +261,11 @@ func cutOrderingHeaders(headers []moldau.Header, f *Flow) (rest []moldau.Header,
 	found.timeShift, value = cutVarint(value)
 	found.loweredBy, value = cutVarint(value)
 	found.mergeDelay, value = cutVarint(value)
-	continues, _ := cutVarint(value)
+	continues, value := cutVarint(value)
 	found.continuesInput = continues == 1
+	keyBytes, value := cutVarint(value)
+	keyEnd := min(uint64(keyBytes), uint64(len(value)))
+	found.locations = Locations{Key: value[:keyEnd], Value: value[keyEnd:]}
 	rest, found.origin = cutLastHeader(rest, originHeaderKey)
 	return rest, found
 }
