@@ -66,6 +66,7 @@ func (b *Builder) Build() (*Topology, error) {
 	// direct input gets a topic too, a detour. The task writes both topics without waiting, and
 	// merges them by timestamp when it reads them back.
 	b.addDetours()
+	b.explainTurns()
 	if len(b.errs) > 0 {
 		return nil, errors.Join(b.errs...)
 	}

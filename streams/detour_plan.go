@@ -1,6 +1,8 @@
 package streams
 
 import (
+	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -26,9 +28,12 @@ import (
 type detourRules int
 
 const (
-	basicDetourRules   detourRules = iota + 1 // each detour has its own topic
-	sharedDetourRules                         // adds shared topics, stream-stream joins, and processors before the branches
-	currentDetourRules                        // adds standard types such as time.Time
+	// basicDetourRules gives each detour its own topic.
+	basicDetourRules detourRules = iota + 1
+	// sharedDetourRules adds shared topics, stream-stream joins, and processors before the branches.
+	sharedDetourRules
+	// currentDetourRules adds standard types such as time.Time, and processors behind shared topics.
+	currentDetourRules
 )
 
 // addDetours adds detours to each sub-topology that then no longer takes turns.
@@ -52,32 +57,54 @@ func (b *Builder) addSuitableDetours(groups []detourGroup) {
 	if len(groups) == 0 {
 		return
 	}
+	causes := b.whyUnsuitable(groups)
+	for _, detours := range groups {
+		if causes[detours[0].to] == "" {
+			detours.add(b)
+		}
+	}
+}
+
+// whyUnsuitable returns, for each node, why its sub-topology cannot have its detours among groups, or "".
+// A sub-topology gets all of them or none.
+func (b *Builder) whyUnsuitable(groups []detourGroup) map[*node]string {
 	before := newWaitGraph(splitSubtopologies(b.nodes))
 	wereSynchronous := synchronousNodes(b.nodes)
 	g, undo := b.previewDetours(groups)
-	// A sub-topology gets none of its detours if any of its sources is unsuitable.
-	unsuitable := filterNodes(g.sources, func(source *node) bool {
-		hasInvalidName := source.isDetour() && ident.CheckTopicName(source.topic) != nil
-		return hasInvalidName || g.takesTurns(source) || g.mergesWithOwnOrigin(source) || g.cannotKeepOrder(source)
-	})
-	if groups[0][0].rules != basicDetourRules {
-		changesTies := func(source *node) bool { return g.changesTies(source, before) }
-		unsuitable = append(unsuitable, filterNodes(g.sources, changesTies)...)
+	defer undo()
+	bySub := make(map[int]string)
+	report := func(n *node, cause string) { bySub[g.subOf[n]] = cmp.Or(bySub[g.subOf[n]], cause) }
+	for _, source := range filterNodes(g.sources, g.takesTurns) {
+		report(source, g.describeLoop(source))
+	}
+	for _, source := range filterNodes(g.sources, (*node).isDetour) {
+		report(source, whyInvalidTopic(source.topic))
+		report(source, g.whyOrderChanges(source))
+	}
+	if len(groups) > 0 && groups[0][0].rules != basicDetourRules {
+		for _, source := range g.sources {
+			if g.changesTies(source, before) {
+				report(source, fmt.Sprintf("a detour would change the order of %s and another input at equal "+
+					"timestamps: %s", source.topic, directBranchRemedy))
+			}
+		}
 		// An asynchronous operator must neither lose its concurrency, nor gain some that a timer would notice.
 		areSynchronous := synchronousNodes(g.nodes)
-		unsuitable = append(unsuitable, filterNodes(g.nodes, func(n *node) bool {
-			return slices.Contains(wereSynchronous, n) != slices.Contains(areSynchronous, n)
-		})...)
-		unsuitable = append(unsuitable, b.targetsOfConflictingDetours(groups)...)
+		for _, n := range g.nodes {
+			if slices.Contains(wereSynchronous, n) != slices.Contains(areSynchronous, n) {
+				report(n, "a detour would change whether the calls of "+n.name+" overlap: "+directBranchRemedy)
+			}
+		}
+		for _, n := range b.targetsOfConflictingDetours(groups) {
+			report(n, "the detour before "+n.name+" would share its name or its schema subject with another: "+
+				"name operators and stores differently, and give the branches the same serdes")
+		}
 	}
-	groups = slices.DeleteFunc(groups, func(detours detourGroup) bool {
-		sub := g.subOf[detours[0].to]
-		return slices.ContainsFunc(unsuitable, func(n *node) bool { return g.subOf[n] == sub })
-	})
-	undo()
-	for _, detours := range groups {
-		detours.add(b)
+	causes := make(map[*node]string)
+	for _, n := range g.nodes {
+		causes[n] = bySub[g.subOf[n]]
 	}
+	return causes
 }
 
 // targetsOfConflictingDetours returns the operators whose detours would share a name or a schema subject
@@ -129,11 +156,18 @@ func (b *Builder) withSharedTopics(detours []*detour) (groups []detourGroup) {
 	return groups
 }
 
-// possibleDetours returns the detours that the sub-topologies with turns offer, and that can carry
-// their records. The upstream ones come first. It sets their field rules.
+// possibleDetours returns the offeredDetours that can carry their records.
 func (b *Builder) possibleDetours(rules detourRules) []*detour {
-	var offered []*detour
 	g := newWaitGraph(splitSubtopologies(b.nodes))
+	return slices.DeleteFunc(g.offeredDetours(rules), func(d *detour) bool {
+		needsLaterRules := rules == basicDetourRules && d.to.startsStreamJoin
+		return needsLaterRules || g.whyImpossible(d) != ""
+	})
+}
+
+// offeredDetours returns the detours that the sub-topologies with turns offer, and sets their rules. The
+// upstream ones come first.
+func (g *flowGraph) offeredDetours(rules detourRules) (offered []*detour) {
 	takingTurns := filterNodes(g.sources, g.takesTurns)
 	for _, n := range g.nodes {
 		if slices.ContainsFunc(takingTurns, func(source *node) bool { return g.subOf[source] == g.subOf[n] }) {
@@ -143,15 +177,26 @@ func (b *Builder) possibleDetours(rules detourRules) []*detour {
 	for _, d := range offered {
 		d.rules = rules
 	}
-	return slices.DeleteFunc(offered, func(d *detour) bool {
-		if rules == basicDetourRules && d.to.startsStreamJoin {
-			return true
-		}
-		if g.separatesUpdatesFromLookup(d) || !d.serdesPreserveRecords() {
-			return true
-		}
-		return ident.CheckTopicName(detourGroup{d}.topic()) != nil // the name may be too long
-	})
+	return offered
+}
+
+// whyImpossible returns why d cannot carry its records, or "".
+func (g *flowGraph) whyImpossible(d *detour) string {
+	if g.separatesUpdatesFromLookup(d) {
+		return "the input of " + d.to.name + " has the updates of an expiring or suppressed table, and looks it up"
+	}
+	if lost, method := d.findLostType(); lost != nil {
+		return fmt.Sprintf("the input of %s has no serde that is known to restore all of a %v: declare one with %s; "+
+			"serde.JSON will do unless the type has interfaces or fields that JSON omits", d.to.name, lost, method)
+	}
+	return whyInvalidTopic(detourGroup{d}.topic())
+}
+
+func whyInvalidTopic(topic string) string {
+	if err := ident.CheckTopicName(topic); err != nil { // the name may be too long
+		return fmt.Sprintf("a detour cannot have the topic %s: %v; rename its operator", topic, err)
+	}
+	return ""
 }
 
 // omitUselessDetours returns detours of which none can be omitted without more sources taking turns. It
@@ -205,13 +250,10 @@ func (b *Builder) previewDetours(groups []detourGroup) (_ *flowGraph, undo func(
 	}
 }
 
-// mergesWithOwnOrigin reports whether source is a detour whose records must stay in order with others
+// mergesWithOwnOrigin reports whether the records of the detour source must stay in order with others
 // from the same input partition. The task would merge them by timestamp, but without the detour they
 // have the order of their offsets, also if their timestamps are equal or decrease.
 func (g *flowGraph) mergesWithOwnOrigin(source *node) bool {
-	if !source.isDetour() {
-		return false
-	}
 	beforeDetour := func(n *node) []*node {
 		if !n.isDetour() {
 			return nil
@@ -246,39 +288,52 @@ func (g *flowGraph) changesTies(source *node, before *flowGraph) bool {
 	return false
 }
 
-// cannotKeepOrder reports whether source is a detour that would change when records are processed.
-func (g *flowGraph) cannotKeepOrder(source *node) bool {
-	if !source.isDetour() {
-		return false
-	}
-	beforeOrBeside := slices.Concat(ancestorsInTask(source.detourFrom...), g.pathsOfCopies(source))
-	if source.detourRules == basicDetourRules && hasProcessor(beforeOrBeside) { // the second attempt considers it again
-		return true
+// whyOrderChanges returns why the detour source would change when records are processed, or "".
+func (g *flowGraph) whyOrderChanges(source *node) string {
+	before := ancestorsInTask(source.detourFrom...)
+	if source.detourRules == basicDetourRules && hasProcessor(slices.Concat(before, g.pathsOfCopies(source))) {
+		return "a processor precedes a branch" // the next attempt considers it again
 	}
 	// A record that a timer or a clock emits has no input record. Behind a detour it would be an
 	// input record itself, which changes the time by which its reads find rows expired, and whether
 	// they count as late.
 	mayEmitByClock := func(n *node) bool { return n.timersMayForward || n.maxOutputDelay > 0 || n.deletesExpiredRows }
-	return slices.ContainsFunc(ancestorsInTask(source.detourFrom...), mayEmitByClock) ||
-		g.delaysTimers(source) ||
-		g.letsTimersSplitRecords(source) ||
-		g.copiesPassState(source)
+	if found := filterNodes(before, mayEmitByClock); len(found) > 0 {
+		return found[0].name + " may emit records by a clock: put Repartition behind it, before the stream branches"
+	}
+	if found := g.processorsAheadOf(source); len(found) > 0 {
+		return found[0].name + " would run ahead of another processor, whose clock it shares: " + directBranchRemedy
+	}
+	if found := g.statefulNodesOfCopies(source); len(found) > 0 {
+		return "records pass the state of " + found[0].name + " between two repartition topics: " + directBranchRemedy
+	}
+	target := source.children[0].name
+	if g.letsTimersSplitRecords(source) {
+		return "a timer of Process could fire between " + target + " and another branch: " + directBranchRemedy
+	}
+	if g.mergesWithOwnOrigin(source) {
+		return target + " must stay in offset order with another branch of its input: " + directBranchRemedy
+	}
+	return ""
 }
 
 func hasProcessor(nodes []*node) bool {
 	return slices.ContainsFunc(nodes, func(n *node) bool { return n.isUserProcessor })
 }
 
-// delaysTimers reports whether a source of one processor does not wait for a source of another, and
+// processorsAheadOf returns the processors with a source that does not wait for a source of another, if
 // the second source is the detour or has its copies. The event time that the processors share waits
 // for both sources, so the first processor's timers would fire late.
-func (g *flowGraph) delaysTimers(detour *node) bool {
+func (g *flowGraph) processorsAheadOf(detour *node) []*node {
 	processors := filterNodes(g.nodes, func(n *node) bool { return n.isUserProcessor && g.subOf[n] == g.subOf[detour] })
-	sources := upstreamSourcesInTask(processors...)
 	results := g.resultsOfFeeders(detour)
-	return slices.ContainsFunc(sources, func(source *node) bool {
-		runsAhead := func(other *node) bool { return g.runsAheadOf(other, source) }
-		return slices.Contains(results, source) && slices.ContainsFunc(sources, runsAhead)
+	sources := upstreamSourcesInTask(processors...)
+	behind := filterNodes(sources, func(n *node) bool { return slices.Contains(results, n) })
+	runsAhead := func(source *node) bool {
+		return slices.ContainsFunc(behind, func(other *node) bool { return g.runsAheadOf(source, other) })
+	}
+	return filterNodes(processors, func(n *node) bool {
+		return slices.ContainsFunc(upstreamSourcesInTask(n), runsAhead)
 	})
 }
 
@@ -288,16 +343,20 @@ func (g *flowGraph) letsTimersSplitRecords(detour *node) bool {
 	if len(detour.detourFrom) == 1 {
 		return false
 	}
+	if hasProcessor(descendantsInTask(detour)) {
+		// The task postpones all its timers until each branch has got the record; see docs/adr/0090.
+		return detour.detourRules < currentDetourRules
+	}
 	forwardsInTask := func(n *node) bool { return n.timersMayForward && g.subOf[n] == g.subOf[detour] }
-	return hasProcessor(descendantsInTask(detour)) || slices.ContainsFunc(g.nodes, forwardsInTask)
+	return slices.ContainsFunc(g.nodes, forwardsInTask)
 }
 
-// copiesPassState reports whether the copies of a detour's records pass state between two
+// statefulNodesOfCopies returns the nodes with state that the copies of a detour's records pass between two
 // repartition topics. A header tells from which record a copy results, and state does not keep that.
-func (g *flowGraph) copiesPassState(detour *node) bool {
+func (g *flowGraph) statefulNodesOfCopies(detour *node) []*node {
 	results := g.resultsOfFeeders(detour)
 	paths := g.pathsOfCopies(detour)
-	return slices.ContainsFunc(paths, func(n *node) bool {
+	return filterNodes(paths, func(n *node) bool {
 		isBehindTopic := sharesNode(upstreamSourcesInTask(n), paths)
 		// A join without a grace period stores nothing, but its table (joinedWith) may store
 		// copies.

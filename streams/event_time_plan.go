@@ -343,7 +343,10 @@ func (g *flowGraph) describeTime(sub *taskrunner.Subtopology, nodes []*node) {
 		}
 	}
 	// A task takes turns if it waits for records that result from its own earlier ones.
-	sub.TakesTurns = slices.ContainsFunc(nodes, g.takesTurns)
+	if at := slices.IndexFunc(nodes, g.takesTurns); at >= 0 {
+		sub.TakesTurns = true
+		sub.TurnCause = nodes[at].turnCause
+	}
 	sub.WatermarkSinks = g.sinksFedBy(nodes)
 	g.describeProcessorClocks(sub, nodes)
 }

@@ -99,6 +99,7 @@ type node struct {
 	parentsBeforeDetours []*node     // nil unless Build has added one of those
 	detourFrom           []*node     // for the source of a detour, the nodes whose records it continues
 	detourRules          detourRules // for the source of a detour, those by which it was chosen
+	turnCause            string      // for a source that still takes turns, why it does
 }
 
 // aggregatesWindows reports whether n is a windowed aggregation or a TopNWindows.

@@ -143,7 +143,7 @@ type aggregateInput[K, V any] struct {
 	// detour lets Build send an input of a cogroup through a topic, so that its source need not
 	// wait for another input that is repartitioned from it. A cogroup's stream has its aggregator
 	// as the value, which cannot be serialized, so the detour carries the user's original values.
-	// It is nil, and offerToBuild does nothing, if those have no serdes or this is no cogroup.
+	// It is nil, and offerToBuild does nothing, if this is no cogroup.
 	detour *detour
 }
 

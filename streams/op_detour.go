@@ -20,9 +20,9 @@ type detour struct {
 	name     string      // starts the names of its nodes and its topic
 	from, to *node       // the edge of the graph that it replaces
 	rules    detourRules // by which Build considers or has chosen it
-	// serdesPreserveRecords reports whether the serdes can carry the records unchanged. It may call
-	// them.
-	serdesPreserveRecords func() bool
+	// findLostType returns the type of the keys or values if no serde carries them unchanged, and the
+	// method that declares one. It may call the serdes.
+	findLostType func() (lost reflect.Type, method string)
 	// boundKeys and boundValues are the serdes if they depend on their topic, and otherwise nil.
 	boundKeys, boundValues any
 	// route makes the records of the edge pass sink and source, and returns what reads them from the
@@ -39,31 +39,32 @@ func (s Stream[K, V]) addOrderSensitiveChild(
 	s.detourOfLastChild().offerToBuild(n, detourName)
 }
 
-// detourOfLastChild returns a detour for the handler that was last added to s. It returns nil if the
-// records of s cannot be written to a topic.
+// detourOfLastChild returns a detour for the handler that was last added to s.
 func (s Stream[K, V]) detourOfLastChild() *detour {
 	b := s.b
 	out := s.out
 	keys := serdeOrDefault(b, s.keys)
 	values := serdeOrDefault(b, s.values)
-	if keys == nil || values == nil {
-		return nil
-	}
 	child := len(out.children) - 1
 	d := &detour{from: out.node}
-	if dependsOnTopic(keys) {
+	if keys != nil && dependsOnTopic(keys) {
 		d.boundKeys = keys
 	}
-	if dependsOnTopic(values) {
+	if values != nil && dependsOnTopic(values) {
 		d.boundValues = values
 	}
 	// Without a declared serde, Builder.UseJSON may supply JSON. A type that encodes itself can
-	// lose data that way. That is accepted only if the user has chosen the serde.
+	// lose data that way, so only some standard ones are accepted unless the user has chosen the serde.
 	isKeySerdeDeclared := s.keys != nil
 	isValueSerdeDeclared := s.values != nil
-	d.serdesPreserveRecords = func() bool {
-		keepsKeys := survivesRoundTrip(keys, isKeySerdeDeclared, d.rules)
-		return keepsKeys && survivesRoundTrip(values, isValueSerdeDeclared, d.rules)
+	d.findLostType = func() (reflect.Type, string) {
+		switch {
+		case keys == nil || !survivesRoundTrip(keys, isKeySerdeDeclared, d.rules):
+			return reflect.TypeFor[K](), "WithKeySerde"
+		case values == nil || !survivesRoundTrip(values, isValueSerdeDeclared, d.rules):
+			return reflect.TypeFor[V](), "WithValueSerde"
+		}
+		return nil, ""
 	}
 	d.route = func(sink, source *node, isShared bool) sourceOpener {
 		// The operator becomes a child of source. In its old place, a handler writes to the topic.

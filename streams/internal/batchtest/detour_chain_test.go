@@ -75,6 +75,33 @@ func TestTimerWaitsForResultsInTwoDetours(t *testing.T) {
 	}
 }
 
+// Commits fall between the results of a backlog, in both detours.
+func TestBacklogInTwoDetours(t *testing.T) {
+	t.Parallel()
+	const records = 20
+	for _, arrivalOrder := range []bool{false, true} {
+		b := streams.NewBuilder()
+		var p countingProcessor
+		p.addTo(throughTwoDetours(textSource(b, "in"), "134"), streams.NewTimers("due", serde.String))
+		config := textConfig()
+		config.CommitInterval = 0
+		r := newTextRun(t, 1)
+		r.start(1, build(t, b).Plan(), config)
+		r.instances[0].shortDetour.Store(true)
+		for n := range records {
+			r.put("in", 0, minute(n), "a")
+		}
+		r.settle()
+		r.instances[0].shortDetour.Store(false)
+		r.restartWithArrivalOrder(arrivalOrder)
+		r.settle()
+		isWithin := func(count int) bool { return count%3 != 0 }
+		if slices.ContainsFunc(p.firedAt, isWithin) || !slices.Contains(p.firedAt, 3*records) {
+			t.Errorf("arrival order %v: timers fire after %v of %d records", arrivalOrder, p.firedAt, p.records)
+		}
+	}
+}
+
 // The first result that reaches the second detour continues nothing there, so an older record precedes it.
 func TestOlderRecordPrecedesResultsInTwoDetours(t *testing.T) {
 	t.Parallel()

@@ -335,6 +335,18 @@ func expectSameWithoutDetour(t *testing.T, topology func(in, other textStream, k
 	}
 }
 
+func TestProcessorBehindSharedDetour(t *testing.T) {
+	t.Parallel()
+	expectSameWithoutDetour(t, func(in, _ textStream, keys serde.Serde[string]) textStream {
+		direct := in.WithKeySerde(keys)
+		marked := streams.MapValues(direct, func(v string) string { return v + "!" })
+		return textProcessor{process: func(c *textContext, r textRecord) error {
+			c.Forward(r)
+			return nil
+		}}.addTo(direct.Merge(in.Repartition()).Merge(marked))
+	})
+}
+
 // The copies of a detour's records may come from timers.
 func TestDetourWithCopiesFromTimers(t *testing.T) {
 	t.Parallel()

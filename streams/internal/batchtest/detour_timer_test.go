@@ -54,6 +54,13 @@ func TestTimerDoesNotFireWithinFlatMap(t *testing.T) {
 	expectNoTimerWithin(t, 3, func(in textStream) textStream { return withEmptyCopies(repeatValues(in, 3), in) })
 }
 
+func TestTimerDoesNotFireWithinSharedDetour(t *testing.T) {
+	t.Parallel()
+	expectNoTimerWithin(t, 3, func(in textStream) textStream {
+		return withEmptyCopies(repeatValues(in, 2), in).Merge(in)
+	})
+}
+
 // countingProcessor counts its records. Each of them sets a timer that is due at once.
 type countingProcessor struct {
 	records int

@@ -99,6 +99,8 @@ func (g *generator) loopWithSeveralBranches(s *generatedStream) *generatedStream
 	case kind == 0:
 		s = derive(s.Repartition(), s.want, "repartition", s) // the lookup could not repartition payments
 		return g.lookUpOwnSumsAsPayments(s, serde.JSON[payment]())
+	case kind == 1 && g.IntN(2) == 0:
+		return forwardInProcessor(g.lookUpOwnBalances(s))
 	case kind == 1:
 		return g.lookUpOwnBalances(s)
 	}

@@ -208,6 +208,9 @@ func loopsOverOwnRecords() map[string]func(loopInput) *generatedStream {
 		"processor before the branches": func(in loopInput) *generatedStream {
 			return in.lookUpOwnBalances(in.foldByKey(in.stream(2, 3, 4, 5)))
 		},
+		"processor behind a shared detour": func(in loopInput) *generatedStream {
+			return in.foldByKey(in.lookUpOwnBalances(in.stream(2, 3, 4, 5)))
+		},
 		"cogroup by two keys": func(in loopInput) *generatedStream {
 			return lookUp(in.stream(7), in.cogroupByTwoKeys(in.stream(2, 3, 4, 5)))
 		},

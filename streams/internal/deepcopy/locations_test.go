@@ -146,6 +146,27 @@ func TestDescriptionKeepsItsFormat(t *testing.T) {
 	}
 }
 
+func BenchmarkLocations(b *testing.B) {
+	type payment struct {
+		ID, Payer, Payee string
+		At               time.Time
+		Tags             []string
+	}
+	for _, name := range []string{"UTC", "Europe/Paris"} {
+		b.Run(name, func(b *testing.B) {
+			original := payment{At: winterIn(b, name)}
+			decoded, description := describeJSON(b, original)
+			locations := NewLocations[payment]()
+			for b.Loop() {
+				description, _ = locations.Describe(description[:0], original, decoded)
+				if len(description) > 0 {
+					locations.Restore(new(decoded), description)
+				}
+			}
+		})
+	}
+}
+
 func FuzzRestoreLocations(f *testing.F) {
 	_, description := describeJSON(f, winterIn(f, "Europe/Paris"))
 	f.Add(description)

@@ -109,6 +109,7 @@ type Subtopology struct {
 	// TakesTurns is set if a task waits for records that result from its own earlier ones, through
 	// a repartition topic. It then advances only after a commit and a poll of the group's offsets.
 	TakesTurns bool
+	TurnCause  string // names the operator that causes the turns, and a remedy
 	// Open builds the operators of one task. For each source it returns a function that creates a
 	// handler for one of the source's topics. Errors are reported through Task.Fail.
 	Open func(*Task) []func(topic string) SourceHandler

@@ -168,8 +168,8 @@ func (i *Instance) logSelfFeedingSubtopologies() {
 	for n, sub := range i.plan.Subs {
 		if sub.TakesTurns {
 			i.log("sub-topology waits for a repartition topic that it feeds itself, so each turn between its inputs "+
-				"takes a commit; if it is slow, see \"Costs\" in docs/develop/streams/event-time.md",
-				warning, "subtopology", n)
+				"takes a commit; if it is slow, remove the cause, or give up timestamp order with Config.ArrivalOrder",
+				warning, "subtopology", n, "cause", sub.TurnCause)
 		}
 	}
 }

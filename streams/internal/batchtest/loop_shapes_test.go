@@ -1,0 +1,221 @@
+package batchtest
+
+import (
+	"log/slog"
+	"math"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/serde"
+)
+
+type valueTable = streams.Table[string, int64]
+
+// loopShape is an application whose input has payments by payer.
+type loopShape struct {
+	build func(payments valueStream) valueStream
+	cause string // a part of the logged cause if it takes turns
+}
+
+func payeeOf(_ string, v int64) string { return keyOf(mix(uint32(v), 7), loopKeys) }
+
+func byPayee(s valueStream) valueStream { return streams.SelectKey(s, payeeOf).Repartition() }
+
+func sumsByPayee(s valueStream, opts ...streams.AggregateOption) valueTable {
+	return byPayee(s).GroupByKey().Reduce(sum, opts...)
+}
+
+func enrich(s valueStream, t valueTable) valueStream {
+	return streams.LeftJoinTable(s, t, pairWithOptional, streams.Named("enrich"))
+}
+
+func enrichByOwnSums(s valueStream) valueStream { return enrich(s, sumsByPayee(s)) }
+
+func enrichAs[V any](s valueStream) valueStream {
+	converted := streams.MapValues(s, func(int64) (v V) { return v })
+	return streams.JoinTable(converted, sumsByPayee(s), func(_ V, row int64) int64 { return row })
+}
+
+func balancesOf(s valueStream) valueTable {
+	add := func(_ string, v, balance int64) int64 { return sum(balance, v) }
+	debits := streams.Cogroup(s.GroupByKey(), add)
+	return debits.And(streams.Cogroup(byPayee(s).GroupByKey(), add)).Aggregate(zeroValue)
+}
+
+func groupSizes(t valueTable) valueTable {
+	return streams.GroupTable(t, func(key string, v int64) (string, int64) { return payeeOf(key, v), v }).Count()
+}
+
+func forwardValue(c *valueContext, r valueRecord) error {
+	c.Forward(r)
+	return nil
+}
+
+func inProcessor(s valueStream, name string) valueStream {
+	return processWith(s, forwardValue, streams.Named(name))
+}
+
+func withoutWindows(t windowedTable) valueStream {
+	return streams.MapKeys(t.ToStream(), func(w streams.Windowed[string]) string { return w.Key })
+}
+
+func loopShapes() map[string]loopShape {
+	idOf := func(_ string, v int64) int64 { return v }
+	ttl := streams.TimeToLive(100 * time.Millisecond)
+	windows := streams.Tumbling(50 * time.Millisecond)
+	return map[string]loopShape{
+		"own sums":                 {build: enrichByOwnSums},
+		"values with a time":       {build: enrichAs[payment]},
+		"values with an interface": {build: enrichAs[map[string]any], cause: "WithValueSerde"},
+		"own balances":             {build: func(s valueStream) valueStream { return enrich(s, balancesOf(s)) }},
+		"own balances before a processor": {
+			build: func(s valueStream) valueStream { return inProcessor(enrich(s, balancesOf(s)), "score") },
+		},
+		"deduplicated by key": {
+			build: func(s valueStream) valueStream { return enrichByOwnSums(s.DeduplicateByKey(time.Millisecond)) },
+		},
+		"deduplicated by ID": {
+			build: func(s valueStream) valueStream { return enrichByOwnSums(streams.Deduplicate(s, idOf, time.Hour)) },
+		},
+		"only the sums are deduplicated": {
+			build: func(s valueStream) valueStream {
+				return enrich(s, sumsByPayee(streams.Deduplicate(s, idOf, time.Hour, streams.Named("unique"))))
+			},
+			cause: "state of unique",
+		},
+		"expiring sums": {build: func(s valueStream) valueStream { return enrich(s, sumsByPayee(s, ttl)) }},
+		"updates of an expiring table": {
+			build: func(s valueStream) valueStream { return enrichByOwnSums(s.ToTable(ttl).ToStream()) },
+			cause: "by a clock",
+		},
+		"results of a stream join": {
+			build: func(s valueStream) valueStream {
+				return enrichByOwnSums(streams.Join(s, s.Peek(func(string, int64) {}), streams.Within(0), pair))
+			},
+		},
+		"results of a left stream join": {
+			build: func(s valueStream) valueStream {
+				other := s.Peek(func(string, int64) {})
+				return enrichByOwnSums(streams.LeftJoin(s, other, streams.Within(time.Millisecond), pairWithOptional))
+			},
+			cause: "by a clock",
+		},
+		"groups of the sums by payer": {
+			build: func(s valueStream) valueStream { return enrich(s, groupSizes(s.GroupByKey().Reduce(sum))) },
+		},
+		"groups of the sums by payee": {
+			build: func(s valueStream) valueStream { return enrich(s, groupSizes(sumsByPayee(s))) },
+			cause: "between two repartition topics",
+		},
+		"top payers": {
+			build: func(s valueStream) valueStream {
+				rank := func(key string, v int64) (string, int64) { return payeeOf(key, v), v }
+				top := streams.TopN(s.GroupByKey().Reduce(sum), 3, rank)
+				return streams.JoinTable(s, top, func(v int64, _ []streams.KeyValue[string, int64]) int64 { return v })
+			},
+		},
+		"foreign-key join of own tables": {
+			build: func(s valueStream) valueStream {
+				payee := func(key string, v int64) (string, bool) { return payeeOf(key, v), true }
+				return enrich(s, streams.JoinForeignKey(s.ToTable(), sumsByPayee(s), payee, pair))
+			},
+			cause: "between two repartition topics",
+		},
+		"latest window by payee": {
+			build: func(s valueStream) valueStream {
+				return enrich(s, withoutWindows(streams.CountWindows(byPayee(s).GroupByKey(), windows)).ToTable())
+			},
+			cause: "between two repartition topics",
+		},
+		"early results for both parties": {
+			build: func(s valueStream) valueStream {
+				counts := streams.CountWindows(s.Merge(byPayee(s)).GroupByKey(), windows)
+				return withoutWindows(streams.SuppressUntilWindowCloses(counts, streams.EmitEarly(10*time.Millisecond)))
+			},
+		},
+		"processor before": {
+			build: func(s valueStream) valueStream { return enrichByOwnSums(inProcessor(s, "check")) },
+		},
+		"processors before and behind": {
+			build: func(s valueStream) valueStream {
+				return inProcessor(enrichByOwnSums(inProcessor(s, "check")), "score")
+			},
+			cause: "check would run ahead",
+		},
+		"processor reads own sums": {
+			build: func(s valueStream) valueStream {
+				sums := sumsByPayee(s, streams.Materialized("sums"))
+				return processWith(s, forwardValue, streams.WithStores(sums))
+			},
+		},
+		"table with its groups before a processor": {
+			build: func(s valueStream) valueStream {
+				t := s.ToTable()
+				return inProcessor(streams.JoinTables(t, groupSizes(t), pair).ToStream(), "alert")
+			},
+			cause: "alert needs",
+		},
+		"covered transfers": {
+			build: func(s valueStream) valueStream {
+				store := streams.NewKeyValueStore("balances", serde.String, serde.Int64)
+				return foldInProcessor(byPayee(foldInProcessor(s, store)), store)
+			},
+			cause: "store balances",
+		},
+	}
+}
+
+// These are shapes that take turns, changed as the log advises.
+func TestLoggedRemediesEndTurns(t *testing.T) {
+	t.Parallel()
+	for name, shape := range map[string]func(valueStream){
+		"clock": func(s valueStream) {
+			enrichByOwnSums(s.ToTable(streams.TimeToLive(time.Second)).ToStream().Repartition())
+		},
+		"state": func(s valueStream) { enrich(s.Repartition(), groupSizes(sumsByPayee(s))) },
+		"foreign key": func(s valueStream) {
+			payee := func(key string, v int64) (string, bool) { return payeeOf(key, v), true }
+			enrich(s.Repartition(), streams.JoinForeignKey(s.Repartition().ToTable(), sumsByPayee(s), payee, pair))
+		},
+		"processors": func(s valueStream) {
+			checked := inProcessor(s, "check")
+			inProcessor(enrich(checked.Repartition(), sumsByPayee(checked)), "score")
+		},
+	} {
+		in := newLoopInput(1, 0)
+		shape(in.stream().Stream)
+		if takesTurns(build(t, in.b).Plan()) {
+			t.Errorf("%s: the plan takes turns", name)
+		}
+	}
+}
+
+// An application either needs few commits for 200 payments, or logs why it does not.
+func TestLoopShapes(t *testing.T) {
+	t.Parallel()
+	for name, shape := range loopShapes() {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			in := newLoopInput(1, 500)
+			in.b.UseJSON()
+			r, plan := in.start(t, &generatedStream{Stream: shape.build(in.stream(2, 3, 4, 5).Stream)})
+			var log strings.Builder
+			r.instances[0].config.Logger = slog.New(slog.NewTextHandler(&log, nil))
+			r.instances[0].restart()
+			_, cause, _ := strings.Cut(log.String(), " cause=")
+			cause, _, _ = strings.Cut(cause, "\n")
+			t.Log(cause)
+			hasCause := shape.cause != ""
+			if takesTurns(plan) != hasCause || !strings.Contains(cause, shape.cause) {
+				t.Errorf("the plan takes turns: %v, want the cause %q", takesTurns(plan), shape.cause)
+			}
+			if !hasCause {
+				r.expectFewCommits(60)
+			} else if testing.Verbose() { // only to log the number
+				r.expectFewCommits(math.Inf(1))
+			}
+		})
+	}
+}
