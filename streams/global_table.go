@@ -76,14 +76,13 @@ func (c *globalTableCache[K, V]) invalidateChanged() {
 }
 
 func (c *globalTableCache[K, V]) invalidate(key string) {
-	// The embedded cache keeps its entries in slots, and index finds a slot by serialized key.
-	if slot, ok := c.index[key]; ok {
+	if slot, ok := c.slotOf([]byte(key)); ok {
 		c.evict(&c.slots[slot])
 	}
 }
 
 func (c *globalTableCache[K, V]) invalidateAll() {
-	for _, slot := range c.index {
-		c.evict(&c.slots[slot])
+	for entry := range c.cachedEntries {
+		c.evict(entry)
 	}
 }

@@ -93,7 +93,7 @@ func (c *entryCache[K, V]) scan(keys rawRange, yield func(KeyValue[K, V], error)
 		if !more {
 			return false, nil
 		}
-		if slot, ok := c.index[string(key)]; ok {
+		if slot, ok := c.slotOf(key); ok {
 			if len(changed) > 0 && changed[0] == slot {
 				changed = changed[1:]
 			}
@@ -151,5 +151,9 @@ func (c *entryCache[K, V]) dirtyInRange(low, high string) []int32 {
 
 // compareKeys orders two slots by their serialized keys.
 func (c *entryCache[K, V]) compareKeys(a, b int32) int {
-	return strings.Compare(c.slots[a].rawKey, c.slots[b].rawKey)
+	x, y := &c.slots[a], &c.slots[b]
+	if x.keyPrefix != y.keyPrefix {
+		return x.keyPrefix.Compare(y.keyPrefix)
+	}
+	return strings.Compare(x.rawKey, y.rawKey)
 }

@@ -7,6 +7,7 @@ import (
 	"unsafe"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/streams/internal/slotindex"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
@@ -34,7 +35,7 @@ type entryCache[K, V any] struct {
 	oldValues map[int32]Opt[V]     // last emitted value by slot; nil if old values are not needed
 	headers   updateHeaders[int32] // by slot
 
-	index map[string]int32 // slot by serialized key
+	index slotindex.Index // of slots, by serialized key
 	slots []cacheEntry[K, V]
 	free  []int32 // unused slots
 	dirty []int32 // modified slots, in order of first modification
@@ -50,7 +51,8 @@ type entryCache[K, V any] struct {
 
 // cacheEntry is a cached key and its value. It can also record that the key is absent.
 type cacheEntry[K, V any] struct {
-	rawKey     string // serialized key
+	rawKey     string           // serialized key
+	keyPrefix  slotindex.Prefix // of rawKey
 	key        K
 	value      V
 	time       moldau.Timestamp
@@ -102,7 +104,7 @@ func newEntryCache[K, V any](
 		values:    bindForStoreValues(store, values),
 		copyKey:   copier[K](),
 		copyValue: copier[V](),
-		index:     make(map[string]int32),
+		index:     slotindex.New(),
 	}
 	cache.maxSize = store.CacheBytes()
 	cache.entryOverhead = int(unsafe.Sizeof(cacheEntry[K, V]{})) + indexOverhead
@@ -130,9 +132,31 @@ func (c *entryCache[K, V]) currentReadTime() moldau.Timestamp {
 	return *c.readTime
 }
 
+// slotOf returns the slot of a serialized key, if that is cached.
+func (c *entryCache[K, V]) slotOf(key []byte) (slot int32, ok bool) {
+	prefix := slotindex.PrefixOf(key)
+	return c.index.Find(key, func(slot int32) bool {
+		entry := &c.slots[slot]
+		if len(key) <= slotindex.PrefixBytes {
+			return entry.keyPrefix == prefix && len(entry.rawKey) == len(key)
+		}
+		return entry.rawKey == string(key)
+	})
+}
+
+// cachedEntries yields the entries in no particular order. The caller may evict them.
+func (c *entryCache[K, V]) cachedEntries(yield func(*cacheEntry[K, V]) bool) {
+	for slot := range c.slots {
+		entry := &c.slots[slot]
+		if entry.size != 0 && !yield(entry) {
+			return
+		}
+	}
+}
+
 // lookup is like find, but c.key must already hold the serialized key.
 func (c *entryCache[K, V]) lookup(key K) (*cacheEntry[K, V], error) {
-	if slot, ok := c.index[string(c.key)]; ok {
+	if slot, ok := c.slotOf(c.key); ok {
 		entry := &c.slots[slot]
 		entry.referenced = true
 		return entry, nil
@@ -143,7 +167,7 @@ func (c *entryCache[K, V]) lookup(key K) (*cacheEntry[K, V], error) {
 // lookupBytes is like find for a serialized key.
 func (c *entryCache[K, V]) lookupBytes(b []byte) (*cacheEntry[K, V], error) {
 	c.key = append(c.key[:0], b...)
-	if _, ok := c.index[string(c.key)]; ok {
+	if _, ok := c.slotOf(c.key); ok {
 		var none K
 		return c.lookup(none) // a hit does not need the decoded key
 	}
@@ -192,7 +216,7 @@ func (c *entryCache[K, V]) prefetch(keys [][]byte) error {
 		return nil
 	}
 	keys = slices.DeleteFunc(keys, func(key []byte) bool {
-		_, ok := c.index[string(key)]
+		_, ok := c.slotOf(key)
 		return ok || key == nil
 	})
 	slices.SortFunc(keys, bytes.Compare)
@@ -248,7 +272,7 @@ func (c *entryCache[K, V]) preload() error {
 	})
 }
 
-// add inserts entry. c.value must hold its serialized value.
+// add inserts an entry whose key is not cached. c.value must hold its serialized value.
 func (c *entryCache[K, V]) add(entry cacheEntry[K, V]) *cacheEntry[K, V] {
 	if n := len(c.free); n > 0 {
 		entry.slot = c.free[n-1]
@@ -257,7 +281,8 @@ func (c *entryCache[K, V]) add(entry cacheEntry[K, V]) *cacheEntry[K, V] {
 		entry.slot = int32(len(c.slots))
 		c.slots = append(c.slots, entry)
 	}
-	c.index[entry.rawKey] = entry.slot
+	entry.keyPrefix = slotindex.PrefixOf(entry.rawKey)
+	c.index.Add(entry.rawKey, entry.slot)
 	c.slots[entry.slot] = entry
 	c.updateSize(&c.slots[entry.slot])
 	if c.size > overshootFactor*c.maxSize {
@@ -303,7 +328,7 @@ func (c *entryCache[K, V]) evict(entry *cacheEntry[K, V]) {
 }
 
 func (c *entryCache[K, V]) freeSlot(entry *cacheEntry[K, V]) {
-	delete(c.index, entry.rawKey)
+	c.index.Remove(entry.rawKey, entry.slot)
 	delete(c.oldValues, entry.slot)
 	c.size -= int(entry.size)
 	c.free = append(c.free, entry.slot)

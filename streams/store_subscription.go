@@ -36,7 +36,7 @@ func (s *subscriptionStore) apply(prefix []byte, message subscription, ts moldau
 		s.value = message.appendTo(s.value)
 	}
 	s.key = append(append(s.key[:0], prefix...), message.primaryKey...)
-	slot, ok := s.index[string(s.key)]
+	slot, ok := s.slotOf(s.key)
 	if !ok {
 		key := string(s.key)
 		// The store is not read, so assume that it has the key, and that a deletion needs a
@@ -72,7 +72,7 @@ func (s *subscriptionStore) each(prefix []byte, f func(subscription)) (failed er
 
 // Committed empties the cache.
 func (s *subscriptionStore) Committed() {
-	clear(s.index)
+	s.index.Clear()
 	clear(s.slots)
 	s.slots = s.slots[:0]
 	s.dirty = s.dirty[:0]

@@ -80,7 +80,7 @@ func (u *unmatchedStore) add(side byte, ts moldau.Timestamp, key string, value [
 func (u *unmatchedStore) markMatched(side byte, ts moldau.Timestamp, key string, deletedAt moldau.Timestamp) error {
 	storeKey := unmatchedKey(side, ts, key)
 	// A complete cache has all entries of the store, so there is nothing to remove.
-	if _, cached := u.index[storeKey]; u.complete && !cached {
+	if _, cached := u.slotOf([]byte(storeKey)); u.complete && !cached {
 		return nil
 	}
 	row, err := u.find(storeKey)

@@ -162,10 +162,8 @@ func (c *windowCache[K, V]) closeWindows(f func(*window[K, V]) error) error {
 // forEachEntry calls f for the window's entries in serialized key order. Entries that are only in
 // the store are not added to the cache.
 func (w *window[K, V]) forEachEntry(f func(*cacheEntry[K, V]) (more bool)) error {
-	cached := make([]*cacheEntry[K, V], 0, len(w.index))
-	for _, slot := range w.index {
-		cached = append(cached, &w.slots[slot])
-	}
+	cached := make([]*cacheEntry[K, V], 0, w.index.Len())
+	cached = slices.AppendSeq(cached, w.cachedEntries)
 	slices.SortFunc(cached, func(a, b *cacheEntry[K, V]) int { return strings.Compare(a.rawKey, b.rawKey) })
 	more := true
 	if !w.complete {

@@ -49,7 +49,7 @@ func (b *Builder) Add(r Record) {
 	}
 	b.maxTimestamp = max(b.maxTimestamp, r.Timestamp)
 	timestampDelta := int64(r.Timestamp - b.baseTimestamp)
-	b.records = appendVarint(b.records, int64(bodyLen(r, timestampDelta, b.count)))
+	b.records = appendVarint(b.records, int64(bodyLen(&r, timestampDelta, b.count)))
 	b.records = append(b.records, 0) // attributes
 	b.records = appendVarint(b.records, timestampDelta)
 	b.records = appendVarint(b.records, int64(b.count))
@@ -70,7 +70,7 @@ func appendHeaders(b []byte, headers []moldau.Header) []byte {
 }
 
 // bodyLen returns the encoded size of r without its length field. The attributes take one byte.
-func bodyLen(r Record, timestampDelta int64, offsetDelta int32) int {
+func bodyLen(r *Record, timestampDelta int64, offsetDelta int32) int {
 	n := 1 + varintLen(timestampDelta) + varintLen(int64(offsetDelta)) + nullableLen(r.Key) + nullableLen(r.Value) +
 		varintLen(int64(len(r.Headers)))
 	for _, h := range r.Headers {
@@ -105,7 +105,7 @@ func (b *Builder) SizeWith(r Record) int {
 	if b.count == 0 {
 		base = r.Timestamp
 	}
-	n := bodyLen(r, int64(r.Timestamp-base), b.count)
+	n := bodyLen(&r, int64(r.Timestamp-base), b.count)
 	return b.Size() + varintLen(int64(n)) + n
 }
 

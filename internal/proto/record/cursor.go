@@ -50,7 +50,7 @@ func (c *Cursor) Next(r *Record) (bool, error) {
 		return false, err
 	}
 	c.at++
-	*r = c.batch.record(&c.raw)
+	c.batch.resolve(r, &c.raw)
 	return true, nil
 }
 

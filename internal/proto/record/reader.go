@@ -173,16 +173,19 @@ func (b Batch) forEach(c *Codecs, whole bool, fn func(rawRecord) bool) error {
 }
 
 // record converts a raw record to a Record by resolving its deltas against b's header.
-func (b Batch) record(raw *rawRecord) Record {
-	r := Record{
-		Offset:    b.BaseOffset() + moldau.Offset(raw.offsetDelta),
-		Timestamp: b.BaseTimestamp() + moldau.Timestamp(raw.timestampDelta),
-		Key:       raw.key,
-		Value:     raw.value,
-		Headers:   raw.headers,
-	}
+func (b Batch) record(raw *rawRecord) (r Record) {
+	b.resolve(&r, raw)
+	return r
+}
+
+// resolve is like record, but sets the fields of r. Copying a struct whose fields were just written stalls the CPU.
+func (b Batch) resolve(r *Record, raw *rawRecord) {
+	r.Offset = b.BaseOffset() + moldau.Offset(raw.offsetDelta)
+	r.Timestamp = b.BaseTimestamp() + moldau.Timestamp(raw.timestampDelta)
+	r.Key = raw.key
+	r.Value = raw.value
+	r.Headers = raw.headers
 	if b.IsLogAppendTime() {
 		r.Timestamp = b.MaxTimestamp()
 	}
-	return r
 }

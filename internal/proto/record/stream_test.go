@@ -276,7 +276,7 @@ func TestRecordSizeLimit(t *testing.T) {
 			r := Record{Timestamp: testNow, Value: make([]byte, size)}
 			b := build(t, Compression{Codec: codec}, r, r, r)
 			p := lenientPolicy()
-			p.RecordBytesMax = int32(bodyLen(r, 0, 0))
+			p.RecordBytesMax = int32(bodyLen(&r, 0, 0))
 			if _, rejection := Validate(b, testNow, 9, p); rejection != nil {
 				t.Errorf("%v at the limit: %v", codec, rejection)
 			}
