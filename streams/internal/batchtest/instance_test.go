@@ -37,7 +37,7 @@ type instance struct {
 	beforeAllOffsets func(group string)
 	// beforeEndTransaction, if set, is called once, when the instance is about to end a transaction.
 	beforeEndTransaction func()
-	// fetchesOneBatch limits uncommitted fetches to one batch for each partition.
+	// fetchesOneBatch limits fetches to one batch for each partition.
 	fetchesOneBatch bool
 	// seesOnlyOwnGroup denies it the permission to describe other groups.
 	seesOnlyOwnGroup bool
@@ -51,6 +51,7 @@ type instance struct {
 	shortDetour  atomic.Bool  // fetches return only the first batch of a detour
 	losesCommits atomic.Bool  // offset commits have no effect, as if the instance crashed before each
 	topicLists   atomic.Int32 // requests for all topics
+	fetchedBytes atomic.Int64
 	groupLists   atomic.Int32 // requests for all groups
 	// listDuration is how long a list of all topics would take. A request with less time fails at once.
 	listDuration time.Duration
@@ -146,6 +147,7 @@ func (i *instance) Partitions(ctx context.Context, topics []string) (map[string]
 
 func (i *instance) Fetch(ctx context.Context, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
 	fetched, err := i.Cluster.Fetch(ctx, from, wait)
+	i.limitFetch(fetched)
 	for n, f := range fetched {
 		if i.shortDetour.Load() && strings.HasSuffix(f.Topic, taskrunner.DetourTopicSuffix) {
 			fetched[n].Records = batchAtOffsetZero(f.Records)

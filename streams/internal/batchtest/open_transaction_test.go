@@ -43,13 +43,19 @@ func (i *instance) FetchUncommitted(
 	ctx context.Context, from []cluster.Position, wait time.Duration,
 ) ([]cluster.Fetched, error) {
 	fetched, err := i.Cluster.FetchUncommitted(ctx, from, wait)
+	i.limitFetch(fetched)
+	return fetched, err
+}
+
+// limitFetch applies fetchesOneBatch to a response, and counts its bytes.
+func (i *instance) limitFetch(fetched []cluster.Fetched) {
 	for n, f := range fetched {
 		_, rest, splitErr := record.Split(f.Records)
 		if i.fetchesOneBatch && splitErr == nil {
 			fetched[n].Records = f.Records[:len(f.Records)-len(rest)]
 		}
+		i.fetchedBytes.Add(int64(len(fetched[n].Records)))
 	}
-	return fetched, err
 }
 
 // hang runs an instance, and calls meanwhile when it is about to end its first transaction. The instance then
@@ -166,6 +172,47 @@ func TestArrivalOrderReadsPastAnOpenTransaction(t *testing.T) {
 				r.settle()
 				r.expectLatest("at the end", "a=2", "b=2")
 			})
+		}
+	}
+}
+
+// The reader's results pause while it fetches the records of a passed transaction again.
+func TestEndOfAPassedTransactionFetchesLittleAgain(t *testing.T) {
+	t.Parallel()
+	const batches = 100
+	for name, plan := range countPlans(t) {
+		for _, commits := range []bool{false, true} {
+			config := textConfig()
+			config.ArrivalOrder = true
+			config.Clock = newSkippingClock()
+			config.CacheBytes = 1 << 20
+			r := newTextRun(t, 3)
+			r.start(3, plan, config)
+			r.settle()
+			reader := r.instances[0]
+			reader.fetchesOneBatch = true
+			r.put("in", 1, minute(0), "a")
+			r.put("in", 2, minute(0), "c")
+			var firstFetch int64
+			resume := func(writer *instance, want ...string) {
+				writer.runUntilIdle()
+				outwait(reader, reader)
+				r.expectLatest("after a transaction", want...)
+				if again := reader.fetchedBytes.Swap(0); again > firstFetch/10 {
+					t.Errorf("%s, commits %t: fetched %d of %d bytes again", name, commits, again, firstFetch)
+				}
+			}
+			r.instances[1].hang(commits, func() {
+				r.instances[2].hang(commits, func() {
+					for range batches {
+						r.put("in", 0, minute(1), "b")
+						outwait(reader)
+					}
+					firstFetch = reader.fetchedBytes.Swap(0)
+				})
+				resume(r.instances[2], "b=100", "c=1")
+			})
+			resume(r.instances[1], "a=1", "b=100", "c=1")
 		}
 	}
 }

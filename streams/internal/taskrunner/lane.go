@@ -44,6 +44,7 @@ type lane struct {
 	scanned   moldau.Offset // the lane's records below this offset are processed or in its runs
 	lastBatch moldau.Offset // base offset of the batch that the lane was last charged for
 	skipping  bool          // the lane takes no more runs of the current batch
+	missed    missedRuns
 	// stoppedBy is set if the lane cannot continue until the transaction of that batch has ended.
 	stoppedBy *passedBatch
 
@@ -174,9 +175,11 @@ func (t *Task) fillLanes(p *inputPartition) (bool, error) {
 		switch {
 		case !in.isEmpty():
 		case in.awaitsTransaction(): // the queue must be read on without a gap, to find the marker
-			from = min(from, p.split.offset)
+			searched := min(p.queue.searchedForMarker(*in.stoppedBy), p.split.scanned)
+			from = min(from, max(p.split.offset, searched))
 			needed = true
 		default:
+			in.skipOtherWriters()
 			from = min(from, in.scanned)
 			needed = needed || in.index > 0 || in.isBehind()
 		}
@@ -267,6 +270,7 @@ func (p *inputPartition) truncateLanes(end moldau.Offset) {
 		in.known = nil
 		in.awaited = nil
 		in.stoppedBy = nil
+		in.missed = missedRuns{end: end}
 		in.runs = nil
 		in.remaining = 0
 		in.charged = 0
@@ -306,7 +310,7 @@ func (t *Task) splitBatch(p *inputPartition, b queuedBatch) error {
 		if !more || next != lane {
 			if run.count > 0 && lane != noLane {
 				t.addLanes(p, lane+1)
-				t.appendRun(p.lanes[lane], run, b, size)
+				t.offerRun(p.lanes[lane], run, b, size)
 			}
 			if !more {
 				return nil
@@ -323,11 +327,24 @@ func (t *Task) splitBatch(p *inputPartition, b queuedBatch) error {
 	}
 }
 
-// appendRun adds a committed run to a lane, unless the lane already has it, has missed earlier records,
-// or is full. A lane is charged for the whole batch, because one run keeps all of it in memory.
-func (t *Task) appendRun(in *Input, run recordRun, b queuedBatch, batchBytes int) {
-	if in.scanned < in.split.offset || in.skipping || run.last < in.scanned {
+// offerRun adds a run to its lane, or notes that the lane has missed it.
+func (t *Task) offerRun(in *Input, run recordRun, b queuedBatch, batchBytes int) {
+	if run.last < in.scanned { // the lane already has it
 		return
+	}
+	isTaken := t.appendRun(in, run, b, batchBytes)
+	s := in.split
+	extendsSearch := s.offset <= s.scanned && s.scanned <= run.last
+	if !isTaken && extendsSearch {
+		in.missed.add(run, in.scanned)
+	}
+}
+
+// appendRun adds a committed run to a lane, unless the lane has missed earlier records or is full, and
+// reports whether it did. A lane is charged for the whole batch, because one run keeps all of it in memory.
+func (t *Task) appendRun(in *Input, run recordRun, b queuedBatch, batchBytes int) bool {
+	if in.scanned < in.split.offset || in.skipping {
+		return false
 	}
 	in.stoppedBy = in.blockerOf(run, b)
 	if in.stoppedBy != nil {
@@ -335,7 +352,7 @@ func (t *Task) appendRun(in *Input, run recordRun, b queuedBatch, batchBytes int
 		if in.index == 0 {
 			in.stopWriterLanes(run)
 		}
-		return
+		return false
 	}
 	run.bytes = runOverhead
 	if in.lastBatch != b.BaseOffset() {
@@ -344,7 +361,7 @@ func (t *Task) appendRun(in *Input, run recordRun, b queuedBatch, batchBytes int
 		if in.split.bytes > limit && in.bytes > limit/len(in.lanes) && !in.isEmpty() {
 			in.stopAt(run)
 			in.split.full = true
-			return
+			return false
 		}
 		in.lastBatch = b.BaseOffset()
 		run.bytes += batchBytes
@@ -355,6 +372,7 @@ func (t *Task) appendRun(in *Input, run recordRun, b queuedBatch, batchBytes int
 	in.runs = append(in.runs, run)
 	in.bytes += run.bytes
 	in.split.bytes += run.bytes
+	return true
 }
 
 // blockerOf returns the passed batch for whose outcome a run of b must wait, or nil.

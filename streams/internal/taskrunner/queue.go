@@ -111,6 +111,17 @@ func (q *queue) isDecided(b passedBatch) bool {
 	return b.offset < q.mu.end || q.mu.lookAhead.markers.hasEnded(b.producer, b.offset)
 }
 
+// searchedForMarker returns the offset up to which the fetcher has looked for the marker of a passed batch.
+func (q *queue) searchedForMarker(b passedBatch) moldau.Offset {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	markers := &q.mu.lookAhead.markers
+	if b.offset < markers.start {
+		return b.offset
+	}
+	return max(b.offset, markers.end)
+}
+
 // delayFetch excludes the partition from fetches for retryDelay, so that its errors do not slow the
 // others.
 func (q *queue) delayFetch(now time.Time) {
