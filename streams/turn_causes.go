@@ -34,7 +34,8 @@ func (b *Builder) explainTurns() {
 	for _, source := range takingTurns {
 		source.turnCause = causes[source]
 		isMissing := func(d *detour) bool { return g.subOf[d.to] == g.subOf[source] && slices.Contains(impossible, d) }
-		if at := slices.IndexFunc(useful, isMissing); at >= 0 && source.turnCause == "" {
+		at := slices.IndexFunc(useful, isMissing)
+		if at >= 0 && source.turnCause == "" {
 			source.turnCause = g.whyImpossible(useful[at])
 		}
 		if source.turnCause == "" {

@@ -17,7 +17,8 @@ import (
 // It compares unexported fields too, except those of Protobuf messages. It ignores the fields of
 // structs that stand for a resource, such as a connection pool, or for immutable data, such as a
 // Protobuf descriptor. It accepts nil for an empty slice or map, and another representation of the
-// same time, number or raw JSON. Of a time zone, only the offset counts; see Locations.
+// same time, number or raw JSON. Of a time zone, only the minutes of the offset count;
+// see Locations.
 func FindChange[T any](original, decoded T) string {
 	values := [2]T{original, decoded}
 	a := reflect.ValueOf(&values[0]).Elem()
@@ -83,8 +84,9 @@ func (f *changeFinder) compareStructs(a, b reflect.Value) string {
 	case *time.Time:
 		other := y.(*time.Time)
 		_, offset := x.Zone()
-		_, otherOffset := other.Zone()
-		if !x.Equal(*other) || offset != otherOffset {
+		restored := withOffsetSeconds(*other, offset)
+		_, otherOffset := restored.Zone()
+		if !x.Equal(restored) || offset != otherOffset {
 			return fmt.Sprintf(" changes from %v to %v", x.Round(0), other)
 		}
 		return ""

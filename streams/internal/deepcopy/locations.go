@@ -43,14 +43,14 @@ func (l *Locations[T]) Describe(dst []byte, original, decoded T) (_ []byte, err 
 		return dst, nil
 	}
 	originals := make(map[timePath]time.Time)
-	walkTimes(new(original), func(path timePath, at time.Time) *time.Location {
+	walkTimes(new(original), func(path timePath, at time.Time) *time.Time {
 		if other, ok := originals[path]; ok && other != at { //nolint:staticcheck // the locations count too
 			err = fmt.Errorf("the times %v and %v are under map keys that cannot be told apart", at, other)
 		}
 		originals[path] = at
 		return nil
 	})
-	walkTimes(new(decoded), func(path timePath, at time.Time) *time.Location {
+	walkTimes(new(decoded), func(path timePath, at time.Time) *time.Time {
 		want, ok := originals[path]
 		areUTC := want.Location() == time.UTC && at.Location() == time.UTC
 		switch {
@@ -73,12 +73,13 @@ func (l *Locations[T]) Restore(decoded *T, description []byte) error {
 		return err
 	}
 	restored := make(map[timePath]bool)
-	walkTimes(decoded, func(path timePath, at time.Time) (location *time.Location) {
-		if z, ok := zones[path]; ok && err == nil {
-			location, err = l.zones.locationAt(z, at)
+	walkTimes(decoded, func(path timePath, at time.Time) (replacement *time.Time) {
+		z, isDescribed := zones[path]
+		if isDescribed && err == nil {
+			replacement, err = l.zones.restore(z, at)
 			restored[path] = true
 		}
-		return location
+		return replacement
 	})
 	if err == nil && len(restored) < len(zones) {
 		return errors.New("a field with a time was renamed or removed after the record was written")

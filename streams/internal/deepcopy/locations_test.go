@@ -178,3 +178,28 @@ func FuzzRestoreLocations(f *testing.F) {
 		}
 	})
 }
+
+func TestOffsetWithSecondsSurvivesJSON(t *testing.T) {
+	for _, name := range []string{"Europe/Berlin", "America/New_York", "Africa/Monrovia"} {
+		location, err := time.LoadLocation(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		original := time.Time{}.In(location)
+		var decoded time.Time
+		if err := decoded.UnmarshalText([]byte(original.Format(time.RFC3339Nano))); err != nil {
+			t.Fatal(err)
+		}
+		if change := FindChange(original, decoded); change != "" {
+			t.Errorf("%s: %s", name, change)
+		}
+		locations := NewLocations[time.Time]()
+		description, err := locations.Describe(nil, original, decoded)
+		if err == nil {
+			err = locations.Restore(&decoded, description)
+		}
+		if err != nil || decoded.String() != original.String() {
+			t.Errorf("restored %v as %v: %v", original, decoded, err)
+		}
+	}
+}

@@ -25,7 +25,8 @@ func (p timePath) withName(name string) timePath {
 
 func (p timePath) withKey(key reflect.Value) timePath {
 	// hashKey does not tell apart all structs that hide their representation.
-	if marshaler, ok := key.Interface().(encoding.TextMarshaler); ok && key.Kind() == reflect.Struct {
+	marshaler, hasText := key.Interface().(encoding.TextMarshaler)
+	if hasText && key.Kind() == reflect.Struct {
 		if text, err := marshaler.MarshalText(); err == nil {
 			return p.withName(string(text))
 		}
@@ -35,13 +36,13 @@ func (p timePath) withKey(key reflect.Value) timePath {
 
 // timeWalker finds the times in the parts of a value that FindChange compares.
 type timeWalker struct {
-	// visit returns a new location for a time, or nil. A value is only written to if it gets one.
-	visit     func(timePath, time.Time) *time.Location
+	// visit returns a replacement for a time, or nil. A value is only written to if it gets one.
+	visit     func(timePath, time.Time) *time.Time
 	ancestors []reference // the pointers that lead to the current part, which may form a cycle
 	changes   int
 }
 
-func walkTimes(pointer any, visit func(timePath, time.Time) *time.Location) {
+func walkTimes(pointer any, visit func(timePath, time.Time) *time.Time) {
 	w := timeWalker{visit: visit}
 	w.walk(reflect.ValueOf(pointer).Elem(), 0 /* path */)
 }
@@ -94,8 +95,8 @@ func (w *timeWalker) walkStruct(v reflect.Value, path timePath) {
 		return
 	}
 	at := (*time.Time)(v.Addr().UnsafePointer())
-	if location := w.visit(path, *at); location != nil {
-		*at = at.In(location)
+	if replacement := w.visit(path, *at); replacement != nil {
+		*at = *replacement
 		w.changes++
 	}
 }

@@ -36,6 +36,17 @@ func offsetsAt(at time.Time) zoneOffsets {
 	}
 }
 
+// withOffsetSeconds undoes the loss of the seconds in the offset of a time, which RFC 3339 cannot express.
+// Most zones have such an offset before 1900, and so at the zero time.
+func withOffsetSeconds(decoded time.Time, offset int) time.Time {
+	lost := offset % 60
+	_, kept := decoded.Zone()
+	if lost == 0 || kept != offset-lost {
+		return decoded
+	}
+	return decoded.Add(-time.Duration(lost) * time.Second).In(time.FixedZone("", offset))
+}
+
 // zoneCache has the locations that were loaded or created. The times of one zone share a location, so
 // that == still works between them.
 type zoneCache map[zone]*cachedZone
@@ -76,17 +87,18 @@ func (c zoneCache) zoneOf(at time.Time) (zone, error) {
 	return z, nil
 }
 
-// locationAt returns the location that z describes for a time.
-func (c zoneCache) locationAt(z zone, at time.Time) (*time.Location, error) {
+// restore returns a decoded time in the location that z describes.
+func (c zoneCache) restore(z zone, decoded time.Time) (*time.Time, error) {
 	cached, err := c.load(z)
 	if err != nil {
 		return nil, err
 	}
-	if own := offsetsAt(at.In(cached.location)); own != z.offsets {
+	restored := withOffsetSeconds(decoded, int(z.offsets.Current)).In(cached.location)
+	if own := offsetsAt(restored); own != z.offsets {
 		return nil, fmt.Errorf("the time zone %q has the offsets %+v, but had %+v for the writer of the record: "+
 			"give all instances the same TZ and time zone database", z.name, own, z.offsets)
 	}
-	return cached.location, nil
+	return &restored, nil
 }
 
 func (c zoneCache) load(z zone) (_ *cachedZone, err error) {
@@ -99,7 +111,10 @@ func (c zoneCache) load(z zone) (_ *cachedZone, err error) {
 	cached := new(cachedZone)
 	if z.kind == fixedZone {
 		cached.location = time.FixedZone(z.name, int(z.offsets.Current))
-	} else if cached.location, err = time.LoadLocation(z.name); err != nil {
+	} else {
+		cached.location, err = time.LoadLocation(z.name)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("%w: use a zone of the time zone database, and import time/tzdata", err)
 	}
 	if len(c) == maxCachedZones {

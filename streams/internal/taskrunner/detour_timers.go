@@ -50,7 +50,8 @@ func (s *Subtopology) leadsToProcessor(detour *Flow) bool {
 		return false
 	}
 	passesOn := func(next Source) bool {
-		return next.Flow.IsDetour && slices.Contains(next.Flow.Feeders, detour) && s.leadsToProcessor(next.Flow)
+		isNextDetour := next.Flow.IsDetour && slices.Contains(next.Flow.Feeders, detour)
+		return isNextDetour && s.leadsToProcessor(next.Flow)
 	}
 	return slices.Contains(processors.Watermark.Sources, detour) || slices.ContainsFunc(s.Sources, passesOn)
 }
