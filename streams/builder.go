@@ -67,6 +67,7 @@ func (b *Builder) Build() (*Topology, error) {
 	// merges them by timestamp when it reads them back.
 	b.addDetours()
 	b.explainTurns()
+	b.checkSorts()
 	if len(b.errs) > 0 {
 		return nil, errors.Join(b.errs...)
 	}

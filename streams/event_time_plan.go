@@ -35,6 +35,7 @@ func newFlowGraph(subs [][]*node) *flowGraph {
 	g.describeSinks() // what the watermark of each depends on
 	g.groupSources()  // so that an idle one can follow the watermark of those whose records it meets
 	g.describeCopiesOfDetours()
+	g.describeDisorder()
 	g.forceEmitEach()
 	return g
 }
@@ -322,6 +323,9 @@ func (g *flowGraph) describeTime(sub *taskrunner.Subtopology, nodes []*node) {
 		op.Sources = append(op.Sources, g.sourcesToDrainBeforeFlush(n)...)
 		op.Index = n.index
 		op.MaxDelay = n.maxOutputDelay
+		if n.buffersRecords {
+			op.MaxDelay = n.bufferGrace
+		}
 		op.DependsOnExpiry = g.dependsOnExpiry(n)
 		op.Watermark = g.watermarkInputs(g.nodesAwaitedByClock(n))
 		g.describeReaders(op, n)
@@ -364,10 +368,10 @@ func (n *node) describeCommittedTimes(sub *taskrunner.Subtopology, op *taskrunne
 	// To recognize late records, these stores commit the highest time of an update that a join has
 	// seen, of a timer that has passed, or of an upstream row's expiry. The last applies to tables
 	// such as those of ToTable, GroupTable and TopN. It is an upper bound, because it counts them
-	// even if no upstream row has a time to live.
+	// even if no upstream row has a time to live. A sort commits its sequence number there.
 	mayGetExpiryTombstones := n.trackExpiry != nil || n.learnsExpiryFromTombstones
 	for _, s := range n.stores {
-		if s.viewOf != "" || s.holdsTimers || mayGetExpiryTombstones {
+		if s.viewOf != "" || s.holdsTimers || mayGetExpiryTombstones || n.isSort() {
 			sub.CommittedTimes = append(sub.CommittedTimes, s.name)
 		}
 	}

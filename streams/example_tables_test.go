@@ -236,6 +236,21 @@ func ExampleStream_DeduplicateByKey() {
 	// disk 95% full
 }
 
+func ExampleStream_SortByTime() {
+	b := streams.NewBuilder()
+	streams.Source(b, "scans", serde.String, serde.String).SortByTime(streams.Grace(time.Hour)).To("journeys")
+
+	d := drive(b)
+	scans := streamtest.Input(d, "scans", serde.String, serde.String)
+	scans.SendAt(noon.Add(20*time.Minute), "parcel", "loaded")
+	scans.SendAt(noon, "parcel", "packed")
+	scans.SendAt(noon.Add(2*time.Hour), "parcel", "delivered") // it waits for its own grace period
+	printRecords(streamtest.Output(d, "journeys", serde.String, serde.String))
+	// Output:
+	// parcel packed
+	// parcel loaded
+}
+
 func ExampleDeduplicate() {
 	b := streams.NewBuilder()
 	payments := streams.Source(b, "payments", serde.String, serde.String)

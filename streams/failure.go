@@ -23,7 +23,8 @@ type Failure struct {
 	// input record: in a timer, or downstream of an operator that deferred its output until a
 	// commit or a deadline (EmitFinal, Suppress, unmatched join records). If Rejected is set, they
 	// hold the output record instead. For a table's deferred update, Key is the row's key as its
-	// store has it. Key, Value and Headers are borrowed; clone them to retain them.
+	// store has it. A record that SortByTime or a join with Grace has buffered is as its store has it,
+	// without a position. Key, Value and Headers are borrowed; clone them to retain them.
 	Topic      string
 	Partition  int32
 	Offset     moldau.Offset
@@ -85,7 +86,7 @@ func adaptFailureHandler(f func(Failure) FailureAction) func(taskrunner.Failure)
 			failure.Topic = r.In.Topic
 			failure.Partition = r.In.Partition
 			failure.Offset = r.In.Offset
-		} else if r.Raw != nil { // Raw is then an output record, which partition To has rejected
+		} else if r.To.Topic != "" { // Raw is then an output record, which partition To has rejected
 			failure.Rejected = true
 			failure.Topic = r.To.Topic
 			failure.Partition = r.To.Partition

@@ -39,7 +39,7 @@ type keyCheck struct {
 // isKeyed reports whether n is a built-in operator that keeps or reads state by the key of its input.
 func (n *node) isKeyed() bool {
 	usesState := n.isTable || len(n.stores) > 0 || len(n.joinedWith) > 0
-	return usesState && !n.isUserProcessor && !n.global
+	return usesState && !n.isUserProcessor && !n.global && !n.isSort()
 }
 
 // isPlacedByKey reports whether n is a source whose records are partitioned by key. Those of a

@@ -26,9 +26,7 @@ type keySchemaCheck struct {
 // newKeySchemaCheck returns nil if no state depends on the schema IDs. keys is bound to topic.
 func newKeySchemaCheck(t *taskrunner.Task, source *node, topic string, keys any) *keySchemaCheck {
 	prefixer, hasSchemaIDs := keys.(schemaIDPrefixer)
-	isChecked := source.sourceSettings.feedsStateByKey && !source.sourceSettings.skipKeyCheck
-	isHashedByProducers := !source.hasInternalTopic && !source.partitioner.isFunction()
-	if !hasSchemaIDs || !isChecked || !isHashedByProducers || t.InputPartitions(topic) <= 1 {
+	if !hasSchemaIDs || !trustsHashOfProducers(t, source, topic) {
 		return nil
 	}
 	return &keySchemaCheck{task: t, topic: topic, keys: prefixer}

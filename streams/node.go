@@ -68,6 +68,10 @@ type node struct {
 	holdsUntilWindowCloses bool              // it holds each row until the row's window closes
 	emitsEarly             bool              // it also emits the rows of open windows, because of EmitEarly
 	hasOwnClock            bool              // it commits an event time with the offsets, besides its stores' times
+	buffersRecords         bool              // it passes its input on in timestamp order, through a recordBuffer
+	bufferGrace            moldau.Timestamp  // of that buffer
+	readsVersionedTable    bool              // a join that finds the row as of each record's timestamp
+	restartsAggregates     bool              // an aggregation with a time to live
 	deletesExpiredRows     bool              // a table that deletes its rows by event time
 
 	// Its part in lookups of rows that have a time to live. A lookup must not find a row that has

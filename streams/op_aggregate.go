@@ -84,6 +84,7 @@ func aggregate[K, V, A any](
 	spec := &storeSpec{name: a.store, changelog: !o.loggingDisabled, timestamped: true}
 	t := newTable(b, a.node, a.keys, values, spec)
 	t.applyTimeToLive(o)
+	a.node.restartsAggregates = t.expires()
 	requireSerde(b, t.keys, "keys")
 	// Build checks that the values have a serde by then, and records the store's format with it.
 	t.requireValueSerde(t.describeKeyValueStore)

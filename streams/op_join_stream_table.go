@@ -35,6 +35,7 @@ func joinTable[K, V, T, R any](
 		prefix = "KSTREAM-LEFTJOIN-"
 	}
 	n := b.addNode(processorNode, prefix, o)
+	n.readsVersionedTable = t.versions != nil
 	to := newStream[K, R](b, n, s.keys, nil /* values */, s.repartitionRequired)
 	// A task processes its inputs in timestamp order, so each update of the table waits for the
 	// stream's earlier records. That takes a commit if they have yet to return through a

@@ -128,6 +128,7 @@ func initSource[K, V any](
 					in.keys = restoreLocations(in.keys, func() []byte { return t.In.Locations().Key })
 					in.values = restoreLocations(in.values, func() []byte { return t.In.Locations().Value })
 				}
+				in.keyHashes = newKeyHashCheck(t, n, topic)
 				// Prefetching needs equal key bytes in the topic and in the store.
 				if !dependsOnTopic(keys) {
 					in.prefetch = prefetch
@@ -158,6 +159,7 @@ type sourceDecoder[K, V any] struct {
 	extractTime timestampExtractor[K, V] // nil to use the record's timestamp
 	keys        serde.Serde[K]
 	keySchemas  *keySchemaCheck // may be nil
+	keyHashes   *keyHashCheck   // may be nil
 	values      serde.Serde[V]
 	next        func(*Record[K, V])
 	prefetch    func([][]byte) error
@@ -178,6 +180,9 @@ func (d *sourceDecoder[K, V]) Decode(raw *record.Record) (moldau.Timestamp, erro
 	}
 	if d.keySchemas != nil && !r.NullKey {
 		d.keySchemas.check(raw.Key)
+	}
+	if d.keyHashes != nil {
+		d.keyHashes.check(raw.Key)
 	}
 	if r.NullValue {
 		var none V

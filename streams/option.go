@@ -84,6 +84,7 @@ func Materialized(name string) interface {
 	OuterJoinOption
 	DeduplicateByKeyOption
 	DeduplicateOption
+	SortOption
 } {
 	return optionFunc(func(o *options) { o.store = name })
 }

@@ -29,6 +29,7 @@ type Option interface {
 	OuterJoinOption
 	DeduplicateByKeyOption
 	DeduplicateOption
+	SortOption
 	SuppressOption
 	SuppressWindowsOption
 	ProcessOption
@@ -178,6 +179,12 @@ type DeduplicateOption interface {
 	forDeduplicate()
 }
 
+// SortOption is an option of SortByTime: [Named], [Materialized] or [Grace].
+type SortOption interface {
+	optionSetter
+	forSort()
+}
+
 // SuppressOption is an option of Suppress: [Named], [WithLoggingDisabled] or [MaxRecords].
 type SuppressOption interface {
 	optionSetter
@@ -265,6 +272,7 @@ func (optionFunc) forJoin()             {}
 func (optionFunc) forOuterJoin()        {}
 func (optionFunc) forDeduplicateByKey() {}
 func (optionFunc) forDeduplicate()      {}
+func (optionFunc) forSort()             {}
 func (optionFunc) forSuppress()         {}
 func (optionFunc) forSuppressWindows()  {}
 func (optionFunc) forProcess()          {}

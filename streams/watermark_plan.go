@@ -52,6 +52,9 @@ func (g *flowGraph) nodesAwaitedByClock(n *node) []*node {
 	// rows must not expire, before the input of the joins that read them has got that far.
 	tableSources := upstreamSourcesInTask(g.tablesLookedUpBy(n)...)
 	others := slices.Concat(tableSources, g.inputsAwaitedToClose(n), g.inputsOfLookups(n))
+	if n.buffersRecords { // that includes the updates which an operator still holds
+		others = append(others, filterNodes(ancestorsInTask(g.tablesLookedUpBy(n)...), (*node).holdsRecords)...)
+	}
 	// A lookup may derive from n itself. If its records are delayed, it may be waiting for the clock of n.
 	derived := g.downstream(n)
 	mayWaitForClock := func(other *node) bool { return slices.Contains(derived, other) && g.isDelayedUpstream(other) }

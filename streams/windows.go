@@ -43,10 +43,12 @@ type SessionWindows struct {
 // must be Versioned, with a history retention of at least d (ST-75).
 //
 // Deduplicate remembers each record for d longer, so that duplicates may be out of order by d.
+// SortByTime holds each record for d longer.
 func Grace(d time.Duration) interface {
 	JoinTableOption
 	DeduplicateByKeyOption
 	DeduplicateOption
+	SortOption
 	WindowOption
 } {
 	return optionFunc(func(o *options) { o.grace = Some(d) })

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/moldautest"
@@ -74,7 +75,7 @@ func TestChainOfRepeatedJobsOnABroker(t *testing.T) {
 	}
 }
 
-// A retired application has never written the topic, and has unprocessed input.
+// A retired application has never written the topic, and has unprocessed input. Its group is deleted.
 func TestRetiredWriterOnABroker(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
@@ -116,10 +117,20 @@ func TestRetiredWriterOnABroker(t *testing.T) {
 	produce("retired")
 	produce("live")
 	runWriter("live")
+	if err := newApp(application, finalCounts(t, byKey)).CatchUp(ctx); err != nil {
+		t.Fatal(err)
+	}
+	ends, err := kadm.NewClient(client).ListEndOffsets(ctx, "out")
+	if err != nil || ends["out"][0].Offset > 0 {
+		t.Fatalf("the reader has not waited for the writer: %v, %v", ends, err)
+	}
 
 	reader := newApp(application, finalCounts(t, byKey))
 	stopped := make(chan error)
 	go func() { stopped <- reader.Run(ctx) }()
+	if _, err := kadm.NewClient(client).DeleteGroup(ctx, "retired"); err != nil {
+		t.Error(err)
+	}
 	if err := client.PollFetches(ctx).Err(); err != nil {
 		t.Errorf("no window has closed: %v", err)
 	}

@@ -24,10 +24,16 @@ func (r textRun) retire() {
 
 // startLogged starts one instance of finalCounts, and returns its log.
 func (r textRun) startLogged() *strings.Builder {
-	var log strings.Builder
 	config := textConfig()
-	config.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	log := captureLog(&config)
 	r.start(1, finalCounts(r.t, byKey).Plan(), config)
+	return log
+}
+
+// captureLog returns the log of the instances that start with config.
+func captureLog(config *taskrunner.Config) *strings.Builder {
+	var log strings.Builder
+	config.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	return &log
 }
 
@@ -55,7 +61,7 @@ func TestReaderOfOrdinaryProducersIgnoresOtherGroups(t *testing.T) {
 	r := newTextRun(t, 2)
 	r.startWriter("behind").settle()
 	r.put("behind", 0, minute(0), "a")
-	r.start(1, finalCounts(t, byKey).Plan(), textConfig())
+	r.start(1, finalCounts(t, byValue).Plan(), textConfig())
 	r.putRange("in", 0, 9, "a")
 	r.advance(2 * idleTimeout)
 	r.expectCounted(9)
@@ -65,7 +71,7 @@ func TestReaderOfOrdinaryProducersIgnoresOtherGroups(t *testing.T) {
 }
 
 // The writer has never written, or has been idle. It has unprocessed input.
-func TestInactiveWriterHoldsOnlyWhileItHasMembers(t *testing.T) {
+func TestInactiveWriterHoldsUntilItsGroupIsDeleted(t *testing.T) {
 	t.Parallel()
 	for _, hasWritten := range []bool{false, true} {
 		r := newTextRun(t, 2)
@@ -89,8 +95,97 @@ func TestInactiveWriterHoldsOnlyWhileItHasMembers(t *testing.T) {
 		}
 		inactive.retire()
 		r.settle()
+		r.expectCounted(want)
+		r.cluster.ExpireOffsets("inactive")
+		r.settle()
 		r.expectCounted(want + 10)
 	}
+}
+
+// The writer is idle, and gets input during a deployment or between two runs of CatchUp.
+func TestIdleWriterThatGetsInputWhileStoppedLosesNothing(t *testing.T) {
+	t.Parallel()
+	for _, isJob := range []bool{false, true} {
+		r := newTextRun(t, 2)
+		busy := r.startWriter("busy")
+		stopped := r.startWriter("stopped")
+		r.putRange("stopped", 0, 0, "a")
+		stopped.advance(idleTimeout)
+		if isJob {
+			stopped.runBounded(true /* keepOpen */)
+		}
+		r.startLogged()
+		r.feed(busy, 0, 9)
+		stopped.retire()
+		r.putRange("stopped", 10, 14, "b")
+		r.feed(busy, 10, 19)
+		r.startApplication("stopped", 1, routePlan(t, "stopped")).settle()
+		r.expectAll(1 + 20 + 5)
+	}
+}
+
+// The writer keeps up with its input, which is ten minutes behind that of the other one.
+func TestLaggingWriterWithoutOutputHoldsItsReader(t *testing.T) {
+	t.Parallel()
+	for _, isBounded := range []bool{false, true} {
+		r := newTextRun(t, 1)
+		busy := r.startWriter("busy")
+		lagging := r.startWriter("lagging")
+		r.startLogged()
+		for m := range 10 {
+			r.putRange("lagging", m, m, "dropped")
+			lagging.advance(idleTimeout)
+			r.putRange("busy", m+10, m+10, "a")
+			busy.advance(idleTimeout)
+			r.elapsed += idleTimeout / 2
+			if isBounded {
+				r.runBounded(true /* keepOpen */)
+				r.runBounded(true /* keepOpen */)
+			}
+			r.settle()
+		}
+		r.put("lagging", 0, minute(10), "a")
+		lagging.settle()
+		r.expectAll(10 + 1)
+	}
+}
+
+// The writer has read all its input, and has yet to emit its first window.
+func TestWriterWithOnlyOpenWindowsHoldsItsReader(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	busy := r.startWriter("busy")
+	b := streams.NewBuilder()
+	counts := streams.CountWindows(byKey(textSource(b, "other")), streams.Tumbling(time.Hour), streams.EmitFinal())
+	toWord := func(streams.Windowed[string], int64) (key, value string) { return "a", "a" }
+	streams.Map(counts.ToStream(), toWord).To("in")
+	hourly := r.startApplication("hourly", 1, build(t, b).Plan())
+	r.putRange("other", 0, 2, "a")
+	hourly.advance(idleTimeout)
+	r.startLogged()
+	r.feed(busy, 0, 9)
+	hourly.runBounded(false /* keepOpen */)
+	r.expectAll(10 + 1)
+}
+
+// The writer has nothing to do, because the application before it is down.
+func TestOutageBeforeAnInactiveWriterHoldsItsReader(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	busy := r.startWriter("busy")
+	second := r.startWriter("second")
+	first := r.startApplication("first", 1, copyPlan(t, "other", "second"))
+	r.put("other", 0, minute(0), "dropped")
+	first.advance(idleTimeout)
+	second.advance(idleTimeout)
+	r.startLogged()
+	r.feed(busy, 0, 9)
+	r.expectCounted(9)
+	r.put("other", 0, minute(10), "a")
+	r.feed(busy, 10, 19)
+	first.settle()
+	second.settle()
+	r.expectAll(20 + 1)
 }
 
 func TestActiveWriterHoldsWithoutMembers(t *testing.T) {
@@ -172,22 +267,29 @@ func TestRetiredWriterWithIncompleteOffsetsDoesNotLimitDeadLetters(t *testing.T)
 	r.expectCounted(9)
 }
 
-// The writer's input is the reader's output, and it has a backlog at each poll.
+// The writer's input is the reader's output or a copy of that, and it has a backlog at each poll.
 func TestInactiveWriterInALoopDoesNotStopItsReader(t *testing.T) {
 	t.Parallel()
-	r := newTextRun(t, 1)
-	busy := r.startWriter("busy")
-	b := streams.NewBuilder()
-	in := textSource(b, "in")
-	streams.MapValues(in, func(string) string { return "dropped" }).To("other")
-	writeFinalCounts(byKey(in))
-	r.start(1, build(t, b).Plan(), textConfig())
-	second := r.startApplication("second", 1, routePlan(t, "other"))
-	for m := range 10 {
-		second.settle()
-		r.feed(busy, m, m)
+	for _, input := range []string{"other", "copy"} {
+		r := newTextRun(t, 1)
+		r.createTopic("copy", 1)
+		busy := r.startWriter("busy")
+		b := streams.NewBuilder()
+		in := textSource(b, "in")
+		streams.MapValues(in, func(string) string { return "dropped" }).To("other")
+		writeFinalCounts(byKey(in))
+		r.start(1, build(t, b).Plan(), textConfig())
+		copier := r.startApplication("copier", 1, copyPlan(t, "other", "copy"))
+		second := r.startApplication("second", 1, routePlan(t, input))
+		for m := range 10 {
+			copier.settle()
+			second.settle()
+			r.feed(busy, m, m)
+		}
+		if closed := len(r.read("out")); closed < 7 {
+			t.Errorf("with the input %s, %d windows have closed, want at least 7", input, closed)
+		}
 	}
-	r.expectCounted(7)
 }
 
 func TestFailedSearchHoldsForALimitedTime(t *testing.T) {
@@ -386,7 +488,6 @@ func TestIdleWriterThatIsAheadIsForgotten(t *testing.T) {
 	for m := range 10 {
 		if m == 4 {
 			writer.retire()
-			r.put("writer", 0, minute(6), "a")
 		}
 		r.put("in", 0, minute(m), "a")
 		r.advance(idleTimeout)

@@ -50,9 +50,19 @@ const (
 
 func (s runStage) hasReached(goal runStage) bool { return s == goal || s == finished }
 
-// isOwnKind reports whether a run treats open windows as this instance does. The runs that keep them
-// open have even numbers, so instances of different kinds never share a number.
-func (c *Config) isOwnKind(run int64) bool { return c.KeepOpen == (run%2 == 0) }
+// isOwnKind reports whether a run treats open windows as this instance does.
+func (c *Config) isOwnKind(run int64) bool { return c.KeepOpen == keepsWindowsOpen(run) }
+
+// keepsWindowsOpen tells the kind of a run by its number, which instances of different kinds thus never share.
+func keepsWindowsOpen(run int64) bool { return run%2 == 0 }
+
+// hasRunToEnd reports whether the last thing that an application has committed is a complete App.RunToEnd.
+func hasRunToEnd(offsets []committedOffset) bool {
+	mayContinue := func(o committedOffset) bool {
+		return keepsWindowsOpen(o.progress.run.number) || o.progress.run.stage != finished
+	}
+	return len(offsets) > 0 && !slices.ContainsFunc(offsets, mayContinue)
+}
 
 // replacedRunError stops an instance whose run has been replaced by one of the other kind.
 type replacedRunError struct{}
@@ -188,7 +198,12 @@ type runReporter struct {
 func (r *runReporter) report(s *progressSnapshot) {
 	switch {
 	case s.isComplete() && r.instance.config.KeepOpen:
-		r.instance.log("reached the end of the input; windows that the watermark has not passed stay open", nil)
+		var attrs []any
+		if awaited := s.awaitedApplications(); len(awaited) > 0 {
+			attrs = []any{"awaited_upstream", awaited}
+		}
+		r.instance.log("reached the end of the input; windows that the watermark has not passed stay open", nil,
+			attrs...)
 	case s.isComplete():
 		r.instance.log("reached the end of the input", nil)
 	case s.run != 0 && s.at.Sub(r.loggedAt) >= progressLogInterval:

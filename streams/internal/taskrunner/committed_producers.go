@@ -2,6 +2,7 @@ package taskrunner
 
 import (
 	"errors"
+	"maps"
 	"slices"
 )
 
@@ -14,7 +15,7 @@ import (
 //     applications have written.
 //
 // Writers of dead letters get the room that is left, and are not counted if there is none. Absent writers come
-// last, with the unlimited watermarks. If they do not fit, the number is committed even if it is 0, so that no
+// last, with the producerDetails. If they do not fit, the number is committed even if it is 0, so that no
 // poll waits for their entries.
 
 // minProducerBytes is the room that every partition of an input topic has for those entries. It suffices
@@ -69,7 +70,7 @@ func (t *Task) fitProducerEntries(p *inputPartition) {
 	for entry := range p.clock.absentWriters {
 		absentBytes += entryBytes(entry)
 	}
-	for entry := range p.clock.unlimitedEntries {
+	for entry := range p.clock.producerDetails() {
 		absentBytes += entryBytes(entry)
 	}
 	p.clock.omitsAbsentWriters = absentBytes > max(room, 0)
@@ -80,6 +81,25 @@ func (t *Task) fitProducerEntries(p *inputPartition) {
 	p.clock.loggedOmitted = true
 	t.worker.instance.log("offset metadata has no room for all applications that write a partition", errTooManyWriters,
 		"topic", p.queue.Topic, "partition", p.queue.Partition, "omitted", omitted)
+}
+
+// heardAtEntry names the entry with producerTime.heardAt for the named producer.
+func heardAtEntry(name string) string { return hashedEntry(partitionEntryPrefix+"k", name) }
+
+// producerDetails returns the further entries that some producers and absent writers have.
+func (c *sourceClock) producerDetails() entries {
+	details := make(entries)
+	maps.Copy(details, c.inactiveWriters)
+	for _, producer := range c.producers {
+		if producer.unlimited > producer.confirmed {
+			details[unlimitedEntry(producer.name)] = producer.unlimited
+		}
+		// A bounded run is usually shorter than the idle timeout, after which a producer is forgotten.
+		if c.config.Bounded && len(c.producers) > 1 {
+			details[heardAtEntry(producer.name)] = producer.heardAt
+		}
+	}
+	return details
 }
 
 // omittedWriters returns the number of upstream applications that the next commit does not name.

@@ -25,10 +25,11 @@ func (u *upstreamPoll) followDeadLetterWriters(ctx context.Context, applications
 		}
 		u.sinks[name] = upstreamProgress{watermark: moldau.NoTimestamp}
 		requests = append(requests, backlogRequest{
-			name:        name,
-			application: application,
-			offsets:     offsets,
-			inputs:      offsets.current,
+			name:         name,
+			application:  application,
+			offsets:      offsets,
+			inputs:       offsets.current,
+			needsMembers: true,
 		})
 	}
 	return requests

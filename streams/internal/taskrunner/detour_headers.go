@@ -247,27 +247,27 @@ func (in *Input) mergeTime() moldau.Timestamp {
 	return at
 }
 
-// cutOrderingHeaders removes the runtime's headers from those of a record in the repartition topic
-// f. The header that names the writing task must have been removed.
-func cutOrderingHeaders(headers []moldau.Header, f *Flow) (rest []moldau.Header, found detourHeaders) {
-	rest, found.causes = cutLastHeader(headers, causesHeaderKey)
+// cutOrderingHeaders sets h from the headers of a record in the repartition topic f, and returns those of the
+// user. The header that names the writing task must have been removed. h must not be of another topic.
+func (h *detourHeaders) cutOrderingHeaders(headers []moldau.Header, f *Flow) (rest []moldau.Header) {
+	rest, h.causes = cutLastHeader(headers, causesHeaderKey)
 	if !f.IsDetour {
 		// The writer adds this header if the user's last one could be mistaken for one of the runtime.
 		rest, _ = cutLastHeader(rest, endHeaderKey)
-		return rest, found
+		return rest
 	}
 	rest, value := cutLastHeader(rest, stepHeaderKey)
-	found.detourStep, value = cutVarint(value)
-	found.timeShift, value = cutVarint(value)
-	found.loweredBy, value = cutVarint(value)
-	found.mergeDelay, value = cutVarint(value)
+	h.detourStep, value = cutVarint(value)
+	h.timeShift, value = cutVarint(value)
+	h.loweredBy, value = cutVarint(value)
+	h.mergeDelay, value = cutVarint(value)
 	continues, value := cutVarint(value)
-	found.continuesInput = continues == 1
+	h.continuesInput = continues == 1
 	keyBytes, value := cutVarint(value)
 	keyEnd := min(uint64(keyBytes), uint64(len(value)))
-	found.locations = Locations{Key: value[:keyEnd], Value: value[keyEnd:]}
-	rest, found.origin = cutLastHeader(rest, originHeaderKey)
-	return rest, found
+	h.locations = Locations{Key: value[:keyEnd], Value: value[keyEnd:]}
+	rest, h.origin = cutLastHeader(rest, originHeaderKey)
+	return rest
 }
 
 // cutVarint returns the signed varint at the start of b, or 0 if there is none.

@@ -117,6 +117,22 @@ func (t *Task) startStep() {
 	}
 }
 
+// startRecordStep prepares the detours for the record of in. It reports whether that record continues the results
+// of an input record, so that no timer may fire before it.
+func (t *Task) startRecordStep(in *Input) (isBetweenResults bool) {
+	t.startStep()
+	isBetweenResults = t.isBetweenResults()
+	t.noteDetourRecord(in)
+	for _, d := range in.fedDetours {
+		d.feederTime = in.Time // the time for what caches later send through this detour
+		d.feederMergeDelay = in.mergeTime() - in.Time
+		if !in.continuesInput { // the feeder may be a detour itself
+			d.feederStep = t.step
+		}
+	}
+	return isBetweenResults
+}
+
 // skipStepsUntil raises the counter to last. The next commit increments it again, so that step last
 // counts as committed too.
 func (t *Task) skipStepsUntil(last step) {

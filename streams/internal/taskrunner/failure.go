@@ -20,7 +20,7 @@ type Failure struct {
 	Err     error
 	In      *Input                // nil if no input record was being processed
 	To      moldau.TopicPartition // the partition that rejected an output record, if any
-	Raw     *record.Record        // the input or rejected record, if any; borrowed
+	Raw     *record.Record        // the input, buffered or rejected record, if any; borrowed
 	Row     string                // serialized key of the table row whose buffered update failed, if known
 	Attempt int                   // 1 for the first failure, and higher after each retry
 }
@@ -67,6 +67,7 @@ func isSkippedBySerde(f Failure) bool {
 // newFailure returns a Failure, without its error, for the record in, which may be nil.
 func (t *Task) newFailure(node string, in *Input) Failure {
 	f := Failure{Task: t.ID, Node: node, In: in, Row: t.update.row, Attempt: t.attempt(in)}
+	f.Raw = t.update.record
 	if in != nil {
 		f.Raw = in.source.withUserHeaders(&in.raw)
 	}
@@ -185,12 +186,12 @@ func (t *Task) handleFailure(in *Input) error {
 	}
 	t.failure = operatorFailure{}
 	t.commitNeeded = true // to commit the offset after the skipped record
-	if action.DeadLetter != "" && in == nil {
+	if action.DeadLetter != "" && f.Raw == nil {
 		f.Err = fmt.Errorf("no dead letter is written for a timer or a table's buffered update (key %.100q): %w",
 			f.Row, f.Err)
 	}
 	t.worker.instance.countSkipped(f, t.worker.now)
-	if action.DeadLetter == "" || in == nil {
+	if action.DeadLetter == "" || f.Raw == nil {
 		return nil
 	}
 	return t.worker.sendDeadLetter(action.DeadLetter, newDeadLetter(f))
@@ -217,14 +218,15 @@ func newDeadLetter(f Failure) *record.Record {
 	if errors.As(f.Err, &p) {
 		add("stacktrace", string(p.stack))
 	}
-	if f.In == nil { // the record is an output that a broker has rejected
+	switch { // a buffered record has no position
+	case f.In != nil:
+		add("topic", f.In.Topic)
+		add("partition", strconv.Itoa(int(f.In.Partition)))
+		add("offset", strconv.FormatInt(int64(f.In.Offset), 10))
+	case f.To.Topic != "": // the record is an output that a broker has rejected
 		add("topic", f.To.Topic)
 		add("partition", strconv.Itoa(int(f.To.Partition)))
-		return &r
 	}
-	add("topic", f.In.Topic)
-	add("partition", strconv.Itoa(int(f.In.Partition)))
-	add("offset", strconv.FormatInt(int64(f.In.Offset), 10))
 	return &r
 }
 

@@ -33,6 +33,12 @@ type Flow struct {
 	// Ordered is set if a downstream result depends on the order of the records. Otherwise they
 	// neither wait nor are waited for.
 	Ordered bool
+	// DisorderEffect is set if results in the task differ from those of a batch job unless the records
+	// are in timestamp order. It names an operator and the remedy.
+	DisorderEffect error
+	// OrderedWith has the sources whose later records must not precede its own for those results. It may
+	// include the source itself.
+	OrderedWith []*Flow
 	// Feeders is set for a repartition topic. It has the sources of the upstream tasks whose
 	// records are written directly to that topic.
 	Feeders []*Flow

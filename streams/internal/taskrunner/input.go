@@ -25,6 +25,7 @@ type inputPartition struct {
 	purged            moldau.Offset       // records below this offset have been deleted
 	time              moldau.Timestamp    // partition time: the highest timestamp processed (ST-4)
 	recent            [2]moldau.Timestamp // the timestamps of the last two records
+	disorder          *disorderCounter    // nil unless results depend on the order of those timestamps
 	committedProgress inputProgress       // what the last commit told other tasks
 	topologyVersion   topologyVersion     // committed with the position, for downstream applications
 	dependentSinks    moldau.Timestamp    // a metadata value with a bit for each output that depends on it
@@ -96,7 +97,7 @@ func (t *Task) loadNext(in *Input) error {
 			t.stripWatermarkHeader(in)
 		}
 		if in.source.Internal {
-			in.raw.Headers, in.detourHeaders = cutOrderingHeaders(in.raw.Headers, in.source.Flow)
+			in.raw.Headers = in.cutOrderingHeaders(in.raw.Headers, in.source.Flow)
 			in.raw.Timestamp += in.loweredBy
 		} else if in.raw.Offset == in.clock.batchStart {
 			in.clock.hasBatchStart = true

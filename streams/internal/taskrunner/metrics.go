@@ -96,6 +96,10 @@ func (s *stats) collect(all *metrics) {
 		all.counter("produced_records_total",
 			"Records that were produced to a topic, changelogs included.", s.mu.written[topic], "topic", topic)
 	}
+	const outOfOrder = "Input records that were processed after later ones, where results depend on the order."
+	for _, topic := range slices.Sorted(maps.Keys(s.mu.disorder)) {
+		all.counter("out_of_order_records_total", outOfOrder, &s.mu.disorder[topic].records, "topic", topic)
+	}
 	const dropped = "Records dropped by an operator, by reason."
 	for _, operator := range slices.Sorted(maps.Keys(s.mu.drops)) {
 		drops := s.mu.drops[operator]

@@ -316,3 +316,14 @@ func parseMetadata(s string, entry func(name string, at moldau.Timestamp)) (_ mo
 	}
 	return partitionTime, b
 }
+
+// selectPrefixes returns a copy of the entries whose names start with one of the prefixes.
+func (e entries) selectPrefixes(prefixes ...string) entries {
+	selected := make(entries)
+	for _, prefix := range prefixes {
+		for rest, value := range e.withPrefix(prefix) {
+			selected[prefix+rest] = value
+		}
+	}
+	return selected
+}

@@ -49,6 +49,7 @@ func (w *Worker) openTask(t *Task) error {
 			in := &inputPartition{source: source, newHandler: newHandlers[i], queue: newQueue(p, t.ID)}
 			t.inputs = append(t.inputs, in)
 			t.seek(in, t.bounds[p])
+			t.watchDisorder(in)
 		}
 	}
 	t.connectDetours()    // keeps other inputs from overtaking the records in those topics

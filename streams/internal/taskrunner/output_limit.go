@@ -121,15 +121,6 @@ func (s *progressSnapshot) publishedWatermark(sink *Sink, lowest moldau.Timestam
 // unlimitedEntry names the entry with producerTime.unlimited for the named writer.
 func unlimitedEntry(name string) string { return hashedEntry(partitionEntryPrefix+"h", name) }
 
-// unlimitedEntries yields that entry for each producer whose watermark has a limit.
-func (c *sourceClock) unlimitedEntries(yield func(string, moldau.Timestamp) bool) {
-	for _, producer := range c.producers {
-		if producer.unlimited > producer.confirmed && !yield(unlimitedEntry(producer.name), producer.unlimited) {
-			return
-		}
-	}
-}
-
 // upstreamEnd has what a poll says about the limit of an upstream sink.
 type upstreamEnd struct {
 	isLimited bool

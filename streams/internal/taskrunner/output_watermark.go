@@ -200,6 +200,7 @@ func (p *Plan) feedsItself(source *Flow) bool {
 // followUpstreamSinks takes over the watermarks that the applications which write p had committed
 // at the poll s. The task must have processed p up to its end offset in s.
 func (t *Task) followUpstreamSinks(p *inputPartition, s *progressSnapshot) {
+	t.replaceSinks(p, s)
 	for _, upstream := range p.clock.producers {
 		progress, isPolled := s.upstream[upstream.name]
 		// App.RunToEnd takes the highest time of all partitions, which must not pass the records after its end.

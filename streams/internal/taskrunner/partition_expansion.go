@@ -84,7 +84,7 @@ func (i *Instance) adoptPartitions(counts map[string]int32) (changed bool) {
 		}
 		if i.hasStatefulReader(name) {
 			cause := fmt.Errorf("state is partitioned by the old count; "+
-				"run `moldau streams reset %s` to reprocess all partitions", i.config.Application)
+				"run `moldau streams reset %s` to reprocess all partitions; %s", i.config.Application, movedKeysRemedy)
 			i.logOncePerCount(name, n, "ignoring partitions added to an input topic", cause, "from", known, "to", n)
 			continue
 		}
@@ -259,3 +259,7 @@ func (i *Instance) allTasks() (tasks []TaskID) {
 	}
 	return tasks
 }
+
+// movedKeysRemedy completes the advice to reset an application after partitions were added to its input.
+const movedKeysRemedy = "older records stay in the partitions of the old count, so also call Repartition after " +
+	"the source if it has keys"

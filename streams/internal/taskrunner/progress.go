@@ -33,7 +33,7 @@ type progressSnapshot struct {
 	sinks            map[*Sink]sinkProgress      // the watermarks that the writing tasks have committed
 	deadLetters      deadLetterProgress          // zero unless Instance.deadLetterSink is set
 	upstream         map[string]upstreamProgress // of other applications that write our input
-	writers          map[string]topicWriters     // by input topic, if a header was read in it
+	writers          map[string]topicWriters     // by input topic, if applications may write it
 	highestEntries   map[int]entries             // by sub-topology, the maximum of each metadata entry
 	cuts             []cutProgress               // newest first
 	// laneFloors has, for each lane of a repartition topic, the lowest timestamp that its writer

@@ -186,7 +186,6 @@ func (pp *progressPoller) poll(ctx context.Context, now func() time.Time) error 
 	if previous == nil { // the first poll decides which bounded run the instance joins
 		pp.instance.warnIfResumedRunOmitsInput(snapshot)
 	}
-	pp.logStalledWriters(snapshot)
 	if previous == nil || !snapshot.hasSameProgress(previous) {
 		pp.changedAt = snapshot.at
 	}
@@ -207,7 +206,9 @@ func (pp *progressPoller) poll(ctx context.Context, now func() time.Time) error 
 			"repartition topic in timestamp order wait until all tasks run on this version", nil)
 	}
 	snapshot.noOutageSince = pp.noOutageSince(previous, snapshot, now())
+	snapshot.trackQuietWriters(previous, config)
 	snapshot.markIdlePartitions(previous, config)
+	pp.logStalledWriters(snapshot)
 	snapshot.deriveWatermarks(config)
 	if config.runsToEnd() {
 		snapshot.deriveOpenWatermarks(previous, *config)
@@ -256,10 +257,13 @@ func (pp *progressPoller) fetchSnapshot(ctx context.Context, now time.Time) (*pr
 		return nil, err
 	}
 	writers := writersIn(offsets)
+	previous := pp.latest.Load()
+	if previous != nil {
+		previous.addSilentTopics(writers, offsets)
+	}
 	searchedAt := pp.searchWriters(ctx, now, slices.Collect(maps.Keys(writers)))
 	pp.search.addFoundWriters(writers, searchedAt)
 	upstream := pp.fetchUpstreamProgress(ctx, offsets, writers, now)
-	previous := pp.latest.Load()
 	if now.Sub(pp.logStartsAt) >= logStartInterval {
 		previous = nil // fetch the log start offsets too
 	}

@@ -66,6 +66,9 @@ func (t *Task) RetrierFor(s SuspendedRecord, node string, retriesBeforeHandler i
 	// records.
 	f := t.newFailure(node, s.blamed())
 	f.Row = s.update.row // the key of the table's row, which the error then names
+	if f.In == nil {
+		f.Raw = s.update.record
+	}
 	return Retrier{
 		worker:               t.worker,
 		ctx:                  t.ctx,

@@ -122,7 +122,7 @@ func (w *Worker) handleRejected(r *producer.Rejected) error {
 		// Remove the headers with which the runtime orders records, which depend on the topic's
 		// role (source.Flow), and then those that operators have added. The producer has already
 		// removed the one that names the writing task.
-		r.Record.Headers, _ = cutOrderingHeaders(r.Record.Headers, source.Flow)
+		r.Record.Headers = new(detourHeaders).cutOrderingHeaders(r.Record.Headers, source.Flow)
 		f.Raw = source.withUserHeaders(&r.Record)
 		if source.Lossless { // a result would stay wrong without the record, as for a table's update
 			f.Err = losslessRejectionError(err, source)

@@ -47,8 +47,9 @@ type sourceClock struct {
 	// absentWriters has the times that the partition has reached for the writers of its topic that are not
 	// among producers, by the names of their entries.
 	absentWriters      entries
-	omitsAbsentWriters bool // the next commit has no room for them
-	topicHasWriters    bool // a poll has shown a watermark header in some partition of the topic
+	inactiveWriters    entries // see rememberInactiveWriters
+	omitsAbsentWriters bool    // the next commit has no room for them
+	topicHasWriters    bool    // a poll has shown a watermark header in some partition of the topic
 	// unknownWriters counts the upstream applications that the restored commit had no room for, and
 	// that have not written since. The time stays at heldAt while there are any.
 	unknownWriters int
@@ -127,6 +128,11 @@ func (p *inputPartition) upstreamProducer(sink upstreamSink, now moldau.Timestam
 	if p.clock.unknownWriters > 0 && p.clock.findProducer(sink.String()) == nil {
 		p.clock.unknownWriters--
 	}
+	return p.sinkProducer(sink, now)
+}
+
+// sinkProducer is like upstreamProducer for a sink that is none of the unknown writers.
+func (p *inputPartition) sinkProducer(sink upstreamSink, now moldau.Timestamp) *producerTime {
 	upstream := p.producer(sink.String(), now)
 	if sink.mayChangeTimestampsFor(p.source.Flow) {
 		// An upstream processor or this source may set timestamps behind the upstream watermark.
@@ -260,7 +266,8 @@ func (t *Task) followSource(p *inputPartition, s, caughtUp *progressSnapshot) {
 		p.clock.advancedTo = s.sourceWatermarks[p.source.Flow].watermark
 	}
 	// A producer is known to be quiet once the task has read all that is readable.
-	if p.position >= progress.LastStable {
+	isAtRunEnd := s.run != 0 && p.run.number == s.run && p.isAtEnd()
+	if p.position >= progress.LastStable || isAtRunEnd {
 		t.forgetQuietProducers(p, s)
 	}
 	// The watermark that an upstream application has committed holds only after all its earlier
@@ -302,7 +309,7 @@ func (p *inputPartition) addClockEntries(to entries) {
 	}
 	if !p.clock.omitsAbsentWriters {
 		maps.Copy(to, p.clock.absentWriters)
-		maps.Insert(to, p.clock.unlimitedEntries)
+		maps.Copy(to, p.clock.producerDetails())
 	}
 	if p.readsAppendTime() {
 		to[appendTimeEntry] = 0 // only its presence counts
@@ -347,21 +354,9 @@ func (t *Task) restoreClock(p *inputPartition, from entries) {
 	isInputOfGroup := func(f *Flow) bool { return f.Sink == nil && f.Group == p.source.Flow.Group }
 	p.clock.alone = t.worker.instance.countPartitionsOf(isInputOfGroup) == 1
 	_, p.clock.hasAppendTime = from[appendTimeEntry]
-	p.clock.absentWriters = make(entries)
-	for hash, at := range from.withPrefix(absentWriterEntryPrefix) {
-		p.clock.absentWriters[absentWriterEntryPrefix+hash] = at
-	}
-	for name, at := range from.withPrefix(producerEntryPrefix) {
-		if sink, ok := parseUpstreamSink(name); ok {
-			upstream := p.upstreamProducer(sink, now)
-			upstream.confirmed = at
-			upstream.unlimited = from.get(unlimitedEntry(name))
-		} else if isDeadLetterWriter(name) {
-			p.producer(name, now).confirmed = at
-		} else {
-			p.producer(ordinaryProducers, now).confirmed = at
-		}
-	}
+	p.clock.absentWriters = from.selectPrefixes(absentWriterEntryPrefix)
+	p.clock.inactiveWriters = from.selectPrefixes(inactiveWriterPrefix, quietSincePrefix)
+	p.restoreProducers(from, now)
 	times := committedTimes(from, p.time)
 	p.clock.unknownWriters = int(from[omittedWritersEntry])
 	p.clock.heldAt = times.confirmed
@@ -383,6 +378,27 @@ func (t *Task) restoreClock(p *inputPartition, from entries) {
 	}
 	if s := t.worker.instance.poller.latest.Load(); s != nil {
 		_, p.clock.topicHasWriters = s.writers[p.queue.Topic]
+	}
+}
+
+// restoreProducers creates the producers that have entries of their own.
+func (p *inputPartition) restoreProducers(from entries, now moldau.Timestamp) {
+	for name, at := range from.withPrefix(producerEntryPrefix) {
+		if sink, ok := parseUpstreamSink(name); ok {
+			upstream := p.upstreamProducer(sink, now)
+			upstream.confirmed = at
+			upstream.unlimited = from.get(unlimitedEntry(name))
+		} else if isDeadLetterWriter(name) {
+			p.producer(name, now).confirmed = at
+		} else {
+			p.producer(ordinaryProducers, now).confirmed = at
+		}
+	}
+	for _, producer := range p.clock.producers {
+		heardAt, isCommitted := from[heardAtEntry(producer.name)]
+		if isCommitted && p.clock.config.Bounded {
+			producer.heardAt = min(heardAt, now)
+		}
 	}
 }
 

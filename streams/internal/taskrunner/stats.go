@@ -20,9 +20,10 @@ type stats struct {
 
 	mu struct {
 		sync.Mutex
-		drops     map[string]*dropCounters // by operator
-		written   map[string]*atomic.Int64 // records, by topic
-		processed map[TaskID]*atomic.Int64 // records
+		drops     map[string]*dropCounters    // by operator
+		disorder  map[string]*disorderCounter // by source
+		written   map[string]*atomic.Int64    // records, by topic
+		processed map[TaskID]*atomic.Int64    // records
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
@@ -287,16 +288,13 @@ func (t *Task) process(limit int, startsRound bool) (failed *Input, n int, err e
 // alarms that precede it.
 func (t *Task) advanceToRecord(in *Input) error {
 	t.StreamTime = max(t.StreamTime, in.Time)
+	if in.disorder != nil && in.Time < t.StreamTime {
+		t.countDisorder(in)
+	}
 	in.observe()
-	t.startStep()
-	isBetweenResults := t.isBetweenResults()
-	t.noteDetourRecord(in)
-	for _, d := range in.fedDetours {
-		d.feederTime = in.Time // the time for what caches later send through this detour
-		d.feederMergeDelay = in.mergeTime() - in.Time
-		if !in.continuesInput { // the feeder may be a detour itself
-			d.feederStep = t.step
-		}
+	isBetweenResults := false
+	if len(t.detours) > 0 {
+		isBetweenResults = t.startRecordStep(in)
 	}
 	if len(t.recordWaiters) > 0 {
 		if err := t.notifyRecordWaiters(in); err != nil {
@@ -384,7 +382,11 @@ func (t *Task) emitBuffered() (took time.Duration, err error) {
 // RunIsolated calls send to emit a buffered update. The update is unrelated to the current record,
 // so a failure is handled on its own and does not fail that record. If the failure is fatal, later
 // calls do nothing.
-func (t *Task) RunIsolated(node string, send func()) {
+func (t *Task) RunIsolated(node string, send func()) { t.RunBuffered(node, nil /* buffered */, send) }
+
+// RunBuffered is like RunIsolated for a whole record that an operator has buffered, and which can thus
+// become a dead letter. The task may keep buffered until the next commit.
+func (t *Task) RunBuffered(node string, buffered *record.Record, send func()) {
 	// Give up if emitting has taken so long that the transaction cannot commit in time.
 	if t.fatal == nil && t.worker.pacer.overdue.Load() {
 		t.fatal = errSlowCommit
@@ -397,7 +399,7 @@ func (t *Task) RunIsolated(node string, send func()) {
 	outer := t.update
 	t.failure = operatorFailure{}
 	// The emitting cache has left the row's key with Store.NameRow, so that an error can name it.
-	t.update = bufferedUpdate{active: true, row: t.worker.pending.TakeRowName()}
+	t.update = bufferedUpdate{active: true, row: t.worker.pending.TakeRowName(), record: buffered}
 	callback := func(moldau.Timestamp) error {
 		send()
 		return nil
@@ -412,6 +414,7 @@ func (t *Task) RunIsolated(node string, send func()) {
 
 // bufferedUpdate describes the update that RunIsolated is emitting.
 type bufferedUpdate struct {
-	active bool   // false if no update is being emitted
-	row    string // serialized key, if known
+	active bool           // false if no update is being emitted
+	row    string         // serialized key, if known
+	record *record.Record // nil unless the update is a buffered record
 }

@@ -18,8 +18,8 @@ import (
 //  1. Each poll tells from which time the writer may have records beyond the end offsets.
 //  2. A task that has read the partition up to there commits that time.
 //  3. The committed time limits the watermark if the writer has advanced since, or is expected to write. An
-//     active writer is expected to unless it has nothing left to write. An inactive one is only while its
-//     group has members and unprocessed input.
+//     active writer is expected to unless it has nothing left to write. For an inactive one, see
+//     inactive_writer.go.
 
 const (
 	// absentWriterEntryPrefix and the hash of a writer's name are the entry for step 2.
@@ -36,12 +36,28 @@ func absentWriterEntry(name string) string {
 	return hashedEntry(absentWriterEntryPrefix, name)
 }
 
-// topicWriters has the applications that write an input topic in which a watermark header was read.
+// topicWriters has the applications that write an input topic.
 type topicWriters struct {
 	sinks         map[upstreamSink]bool // tells for each whether it is active
 	ofDeadLetters map[string]bool       // the set of their names
+	remembered    entries               // those of inactiveWriterEntry in the offsets
 	awaitsSearch  bool
 	hasSearched   bool // a search has succeeded
+}
+
+func newTopicWriters() topicWriters {
+	return topicWriters{
+		sinks:         make(map[upstreamSink]bool),
+		ofDeadLetters: make(map[string]bool),
+		remembered:    make(entries),
+	}
+}
+
+// addInactive does nothing if the sink is known.
+func (w topicWriters) addInactive(sink upstreamSink) {
+	if _, isKnown := w.sinks[sink]; !isKnown {
+		w.sinks[sink] = false
+	}
 }
 
 // writersIn returns the writers that the offsets of this application name, by topic. It omits a topic whose
@@ -51,7 +67,7 @@ func writersIn(own []committedOffset) map[string]topicWriters {
 	all := make(map[string]topicWriters)
 	writersOf := func(topic string) topicWriters {
 		if _, exists := all[topic]; !exists {
-			all[topic] = topicWriters{sinks: make(map[upstreamSink]bool), ofDeadLetters: make(map[string]bool)}
+			all[topic] = newTopicWriters()
 		}
 		return all[topic]
 	}
@@ -62,6 +78,9 @@ func writersIn(own []committedOffset) map[string]topicWriters {
 			if isDeadLetterWriter(name) {
 				writers.ofDeadLetters[name] = true
 			}
+		}
+		for hash, sink := range o.entries.withPrefix(inactiveWriterPrefix) {
+			writersOf(o.Topic).remembered[inactiveWriterPrefix+hash] = sink
 		}
 		for name := range o.entries.withPrefix(producerEntryPrefix) {
 			isFollowed[o.Topic] = isFollowed[o.Topic] || name != ordinaryProducers
@@ -80,12 +99,38 @@ func writersIn(own []committedOffset) map[string]topicWriters {
 	return all
 }
 
+// addSilentTopics adds the input topics that have had no record up to the poll s, while other input moves their
+// watermark. No header tells whether an application writes them. own has the newest offsets.
+func (s *progressSnapshot) addSilentTopics(to map[string]topicWriters, own []committedOffset) {
+	hasTime := make(map[string]bool)
+	for _, o := range own {
+		hasTime[o.Topic] = hasTime[o.Topic] || o.time != moldau.NoTimestamp
+	}
+	groupHasTime := make(map[int]bool)
+	hasRecords := maps.Clone(hasTime)
+	for id, source := range s.inputPartitions() {
+		p := s.partitions[id]
+		groupHasTime[source.Group] = groupHasTime[source.Group] || hasTime[id.Topic]
+		hasRecords[id.Topic] = hasRecords[id.Topic] || p.offset < p.HighWatermark
+	}
+	for id, source := range s.inputPartitions() {
+		_, isKnown := to[id.Topic]
+		isLeftBehind := groupHasTime[source.Group] && !hasRecords[id.Topic]
+		if isLeftBehind && !isKnown {
+			to[id.Topic] = newTopicWriters()
+		}
+	}
+}
+
 // addFoundWriters adds the result of the search.
 func (w *writerSearch) addFoundWriters(to map[string]topicWriters, now time.Time) {
 	for topic, writers := range to {
 		for _, sink := range w.found[topicHash(topic)] {
-			if !writers.sinks[sink] {
-				writers.sinks[sink] = false
+			writers.addInactive(sink)
+		}
+		for entry, sink := range writers.remembered {
+			if application, exists := w.withoutMetadata[entry]; exists {
+				writers.addInactive(decodeSink(application, sink))
 			}
 		}
 		writers.awaitsSearch = w.holds(topic, now)
@@ -97,15 +142,11 @@ func (w *writerSearch) addFoundWriters(to map[string]topicWriters, now time.Time
 // outlookOf returns the time from which a sink may have records beyond the end offsets of s, and whether it
 // is expected to write any.
 func (s *progressSnapshot) outlookOf(sink upstreamSink, isActive bool) (from moldau.Timestamp, isExpected bool) {
+	if !isActive {
+		return s.outlookOfInactive(sink)
+	}
 	upstream := s.upstream[sink.String()]
-	if isActive {
-		return max(upstream.watermark, upstream.highestRead), upstream.pending
-	}
-	// Its watermark alone would stop both applications if its input depends on the output of this one.
-	if backlog := s.backlogTime(sink.String()); backlog != maxTimestamp {
-		return max(upstream.watermark, backlog), true
-	}
-	return upstream.watermark, false
+	return max(upstream.watermark, upstream.highestRead), upstream.pending
 }
 
 // absentWritersLimit returns the limit of step 3 for a partition, or maxTimestamp.
@@ -176,6 +217,7 @@ func (t *Task) advanceAbsentWriters(p *inputPartition, s *progressSnapshot) {
 	if writers.awaitsSearch {
 		return
 	}
+	t.rememberInactiveWriters(p, s)
 	for sink, isActive := range writers.sinks {
 		from, _ := s.outlookOf(sink, isActive)
 		reached := p.clock.absentWriters.get(absentWriterEntry(sink.String()))
@@ -212,10 +254,11 @@ func (c *sourceClock) hasUnpolledWriters(polled entries) bool {
 
 // stalledWriterLogInterval is how long a writer holds the watermark at one time before that is logged, and
 // logged again.
-const stalledWriterLogInterval = 5 * time.Minute
+const stalledWriterLogInterval = time.Minute
 
-var errStalledWriter = errors.New("it has more to write, or its group cannot be read; run that application, allow " +
-	"this one to describe its group and inputs, or delete the group if the application is retired")
+var errStalledWriter = errors.New("it has more to write, or its group cannot be read; run that application, give " +
+	"it Config.AdvanceWhenIdle if its windows wait for input, allow this one to describe its group and inputs, or " +
+	"delete the group if the application is retired")
 
 // writerStall describes a writer that is expected to write, and does not advance.
 type writerStall struct {
@@ -254,6 +297,19 @@ func (pp *progressPoller) logStalledWriters(s *progressSnapshot) {
 	pp.stalls = stalls
 }
 
+// awaitedApplications returns the IDs of the applications that are expected to write the input.
+func (s *progressSnapshot) awaitedApplications() []string {
+	awaited := make(map[string]bool)
+	for _, writers := range s.writers {
+		for sink, isActive := range writers.sinks {
+			if _, isExpected := s.outlookOf(sink, isActive); isExpected {
+				awaited[sink.application] = true
+			}
+		}
+	}
+	return slices.Sorted(maps.Keys(awaited))
+}
+
 // readsAppendTime reports whether the timestamps of p are the broker's, which are in order.
 func (p *inputPartition) readsAppendTime() bool {
 	return p.clock.hasAppendTime && !p.source.Flow.ExtractsTimestamps
@@ -274,6 +330,9 @@ func (t *Task) forgetQuietProducers(p *inputPartition, s *progressSnapshot) {
 	}
 	// Silence counts only while this instance could see all partitions.
 	noOutageSince := moldau.Timestamp(s.noOutageSince.UnixMilli())
+	if c.config.Bounded { // one run is too short for that, so the records of the other producer must do as evidence
+		noOutageSince = moldau.NoTimestamp
+	}
 	// The time of the ordinary producers also tracks the records whose timestamps may have changed.
 	mayChangeTimestamps := func(producer *producerTime) bool { return producer.mayChangeTimestamps }
 	needsOrdinaryTime := slices.ContainsFunc(c.producers, mayChangeTimestamps)

@@ -20,8 +20,9 @@ import (
 // upstreamProgress is what the committed offsets of an application say about one of its sinks,
 // which writes an input topic of this application.
 type upstreamProgress struct {
-	watermark moldau.Timestamp // NoTimestamp if it is unavailable; record headers carry it too
-	end       upstreamEnd
+	watermark  moldau.Timestamp // NoTimestamp if it is unavailable; record headers carry it too
+	end        upstreamEnd
+	successors map[string]upstreamSink // by topic, if a deployment has replaced the sink there
 	// highestRead is the highest watermark that a task has read. It must not advance other partitions,
 	// because those of a mirrored topic lag independently.
 	highestRead moldau.Timestamp
@@ -37,6 +38,13 @@ type upstreamProgress struct {
 	// reach yet. keptUpAt is the time of the last poll that found such end offsets reached in time.
 	awaited  upstreamInputs
 	keptUpAt time.Time
+
+	// These say whether an inactive writer is expected to write; see inactive_writer.go.
+	hasOpenInput     bool      // it has inputs, and has not completed App.RunToEnd
+	isDownstream     bool      // its input depends on the output of this application
+	withholdsRecords bool      // in its operators, or in those of an application further upstream
+	quietSince       time.Time // since when its watermark has been observed not to advance
+	isQuiet          bool      // that has lasted for the idle timeout
 }
 
 // upstreamInputs has the input partitions of an upstream sink at one poll. It is zero if they are unknown.
@@ -80,7 +88,31 @@ type upstreamOffsets struct {
 	current    []committedOffset // without those that earlier versions of its topology have left
 	isComplete bool              // all tasks of the current version have committed
 	isEmpty    bool              // the group has no offsets at all
-	err        error
+	outputs    outputSinks       // nil unless isComplete
+	// withoutMetadata has all offsets if a tool has set them, and no task has committed since.
+	withoutMetadata []committedOffset
+	err             error
+}
+
+func newUpstreamOffsets(application string, all []committedOffset) upstreamOffsets {
+	offsets := upstreamOffsets{isEmpty: len(all) == 0}
+	offsets.current, offsets.isComplete = offsetsOfNewestTopology(all)
+	if offsets.isComplete {
+		offsets.outputs = outputsIn(offsets.current, application)
+	}
+	hasMetadata := func(o committedOffset) bool { return len(o.entries) > 0 || o.time != moldau.NoTimestamp }
+	if !slices.ContainsFunc(all, hasMetadata) {
+		offsets.withoutMetadata = all
+	}
+	return offsets
+}
+
+// inputsOf returns the offsets of the partitions on which the watermark of a sink may depend.
+func (o upstreamOffsets) inputsOf(sink upstreamSink) []committedOffset {
+	if len(o.withoutMetadata) > 0 {
+		return o.withoutMetadata
+	}
+	return sink.inputsIn(o.current)
 }
 
 // fetchUpstreamProgress returns the progress of the upstream sinks that the given offsets or writers name.
@@ -106,6 +138,7 @@ func (pp *progressPoller) fetchUpstreamProgress(ctx context.Context, own []commi
 	slices.Sort(applications)
 	poll.fetchOffsets(ctx, slices.Compact(applications))
 	poll.followWriters(ctx, own, true /* isDirect */)
+	poll.addSuccessors(ctx, writers)
 	ofSinks := poll.followInactiveSinks(ctx, writers)
 	ofDeadLetters := poll.followDeadLetterWriters(ctx, deadLetterWriters)
 	poll.fetchBacklogs(ctx, slices.Concat(ofSinks, ofDeadLetters))
@@ -142,17 +175,19 @@ func (u *upstreamPoll) followWriters(ctx context.Context, offsets []committedOff
 		// reader has reached for it.
 		for name, reached := range o.entries.withPrefix(producerEntryPrefix) {
 			sink, isSink := parseUpstreamSink(name)
-			_, isKnown := u.sinks[name]
 			closesLoop := !isDirect && sink.application == u.instance.config.Application
-			if !isSink || isKnown || closesLoop {
+			if !isSink || closesLoop {
 				continue
 			}
 			// An application need not be allowed to see those that only write to it through others.
 			if !isDirect && isPermanentError(ctx, u.offsetsOf(ctx, sink.application).err) {
 				continue
 			}
-			u.sinks[name] = upstreamProgress{watermark: moldau.NoTimestamp} // ends a loop of applications
-			u.sinks[name] = u.progressOf(ctx, sink, reached, isDirect)
+			if _, isKnown := u.sinks[name]; !isKnown {
+				u.sinks[name] = upstreamProgress{watermark: moldau.NoTimestamp} // ends a loop of applications
+				u.sinks[name] = u.progressOf(ctx, sink, reached, isDirect)
+			}
+			u.noteSuccessor(ctx, sink, o.Topic)
 		}
 	}
 }
@@ -167,7 +202,7 @@ func (u *upstreamPoll) progressOf(
 		return upstreamProgress{watermark: moldau.NoTimestamp, end: end, pending: true}
 	}
 	committed := sink.watermarkIn(offsets.current)
-	inputs := sink.inputsIn(offsets.current)
+	inputs := offsets.inputsOf(sink)
 	watermark, end := limitUpstreamWatermark(committed, inputs)
 	isAhead := watermark > reached || u.holdsRecordsBack(inputs, committed)
 	// Only a reader whose timestamps may differ from the writer's, or that may lift a limit, needs to know more
@@ -216,8 +251,7 @@ func (pp *progressPoller) fetchGroups(ctx context.Context, groups []string) []up
 		all, err := pp.instance.cluster.AllOffsets(ctx, groups[n])
 		results[n].err = err
 		if err == nil {
-			results[n].isEmpty = len(all) == 0
-			results[n].current, results[n].isComplete = offsetsOfNewestTopology(decodeOffsets(all))
+			results[n] = newUpstreamOffsets(groups[n], decodeOffsets(all))
 		}
 	})
 	return results

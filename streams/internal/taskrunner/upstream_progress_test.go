@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/cluster/memory"
 )
@@ -53,20 +54,20 @@ func TestUnreachableWritersShareOneDeadline(t *testing.T) {
 	}
 }
 
-// describeDeadlineCluster passes on the deadlines of the requests for the members of a group.
-type describeDeadlineCluster struct {
+// boundsDeadlineCluster passes on the deadlines of the requests for end offsets.
+type boundsDeadlineCluster struct {
 	*memory.Cluster
 	deadlines chan time.Time
 }
 
-func (c *describeDeadlineCluster) AllOffsets(context.Context, string) ([]cluster.Offset, error) {
-	return nil, nil
+func (c *boundsDeadlineCluster) AllOffsets(context.Context, string) ([]cluster.Offset, error) {
+	return []cluster.Offset{{Position: cluster.At(moldau.TopicPartition{Topic: "origin"}, 0)}}, nil
 }
 
-func (c *describeDeadlineCluster) HasMembers(ctx context.Context, _ string) (bool, error) {
+func (c *boundsDeadlineCluster) Bounds(ctx context.Context, _ []moldau.TopicPartition) ([]cluster.Bounds, error) {
 	deadline, _ := ctx.Deadline()
 	c.deadlines <- deadline
-	return false, context.DeadlineExceeded
+	return nil, context.DeadlineExceeded
 }
 
 func TestInactiveWritersShareOneDeadline(t *testing.T) {
@@ -76,7 +77,7 @@ func TestInactiveWritersShareOneDeadline(t *testing.T) {
 	for n := range writers {
 		inactive[upstreamSink{application: fmt.Sprint("writer", n), id: "1"}] = false
 	}
-	c := &describeDeadlineCluster{Cluster: memory.New(), deadlines: make(chan time.Time, writers)}
+	c := &boundsDeadlineCluster{Cluster: memory.New(), deadlines: make(chan time.Time, writers)}
 	byTopic := map[string]topicWriters{"in": {sinks: inactive}}
 	New(c, &Plan{}, Config{}).poller.fetchUpstreamProgress(t.Context(), nil /* own */, byTopic, time.Now())
 	if len(c.deadlines) != writers {

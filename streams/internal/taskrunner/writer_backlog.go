@@ -26,43 +26,15 @@ type backlogRequest struct {
 	application string
 	offsets     upstreamOffsets
 	inputs      []committedOffset
+	// needsMembers is set if the backlog counts only while the application is running.
+	needsMembers bool
 }
 
-// backlogResponse is zero for an application that is not running.
+// backlogResponse is zero if the backlog does not count.
 type backlogResponse struct {
 	backlog   writerBacklog
 	inputs    upstreamInputs
 	inputsErr error
-}
-
-// followInactiveSinks adds the inactive writers to u.sinks, without their backlogs. It must run after
-// followWriters, which may have added some of them for another topic.
-func (u *upstreamPoll) followInactiveSinks(ctx context.Context, writers map[string]topicWriters) []backlogRequest {
-	var requests []backlogRequest
-	for _, ofTopic := range writers {
-		for sink, isActive := range ofTopic.sinks {
-			if isActive {
-				continue
-			}
-			offsets := u.offsetsOf(ctx, sink.application)
-			inputs := sink.inputsIn(offsets.current)
-			progress, isFollowed := u.sinks[sink.String()]
-			if !isFollowed { // a task that has just read its header must not forget it
-				progress = upstreamProgress{watermark: moldau.NoTimestamp, pending: true}
-			}
-			if !isFollowed && offsets.isComplete {
-				progress.watermark, _ = limitUpstreamWatermark(sink.watermarkIn(offsets.current), inputs)
-			}
-			u.sinks[sink.String()] = progress
-			requests = append(requests, backlogRequest{
-				name:        sink.String(),
-				application: sink.application,
-				offsets:     offsets,
-				inputs:      inputs,
-			})
-		}
-	}
-	return requests
 }
 
 // fetchBacklogs adds the backlogs to u.sinks. The requests share a deadline, as in fetchOffsets.
@@ -85,7 +57,7 @@ func (u *upstreamPoll) fetchBacklogs(ctx context.Context, requests []backlogRequ
 
 // fetchBacklog runs concurrently, so it must not change u.
 func (u *upstreamPoll) fetchBacklog(ctx context.Context, request backlogRequest) backlogResponse {
-	if !u.mayBeRunning(ctx, request) {
+	if !u.mayProcessInput(ctx, request) {
 		return backlogResponse{}
 	}
 	unknown := writerBacklog{exists: true, from: moldau.NoTimestamp, withoutSkipping: moldau.NoTimestamp}
@@ -100,10 +72,14 @@ func (u *upstreamPoll) fetchBacklog(ctx context.Context, request backlogRequest)
 	return backlogResponse{backlog: u.backlogOf(request.inputs, polled), inputs: polled}
 }
 
-// mayBeRunning reports whether the group of an application has members, or is unavailable for now.
-func (u *upstreamPoll) mayBeRunning(ctx context.Context, request backlogRequest) bool {
+// mayProcessInput reports whether an application is expected to process its input, or its group is unavailable
+// for now.
+func (u *upstreamPoll) mayProcessInput(ctx context.Context, request backlogRequest) bool {
 	if err := request.offsets.err; err != nil {
 		return cluster.IsRetriable(err) // a denial stays one after the deadline of ctx
+	}
+	if !request.needsMembers {
+		return true
 	}
 	hasMembers, err := u.instance.cluster.HasMembers(ctx, request.application)
 	if err != nil {

@@ -15,8 +15,8 @@ import (
 
 // A watermark header reveals an upstream application only when its first record is read, which may be
 // too late. Each task therefore also names its output topics in its offset metadata. Once the offsets of
-// a reader show a header in a topic, its poller searches the groups that it may describe for the other
-// writers of that topic. The topic's watermark waits for the first such search. A search runs in the
+// a reader show a header in a topic, or no record at all, its poller searches the groups that it may describe for
+// the writers of that topic. The topic's watermark waits for the first such search. A search runs in the
 // background and has no deadline, because canceling a request closes a connection that others share.
 
 const (
@@ -33,8 +33,8 @@ const (
 	maxRepeatedInspections = 16
 )
 
-// outputEntryPrefix and the hash of an output topic name the entry that has the topic's sink: its ID, and
-// Sink.Retimed in the lowest bit. Task.openSinks removes these entries, also in earlier versions.
+// outputEntryPrefix and the hash of an output topic name the entry that has the topic's encoded sink.
+// Task.openSinks removes these entries, also in earlier versions.
 const outputEntryPrefix = sinkEntryPrefix + "@"
 
 // addOutputEntries names the task's output topics, as far as there is room.
@@ -42,26 +42,36 @@ func (t *Task) addOutputEntries() {
 	outputs := t.worker.instance.plan.Outputs
 	for _, topic := range slices.Sorted(maps.Keys(outputs)) {
 		sink := outputs[topic]
-		if topic == dynamicTopics || !slices.Contains(t.sub.WatermarkSinks, sink) {
+		if !slices.Contains(t.sub.WatermarkSinks, sink) {
 			continue
 		}
 		name := outputEntryPrefix + topicHash(topic)
-		id, err := strconv.ParseUint(sink.ID, 16, 32)
-		if err != nil || !t.budget.reserveOptional(name) {
-			continue
-		}
-		entry := t.metadataEntry(name)
-		*entry = moldau.Timestamp(id << 1)
-		if sink.Retimed {
-			*entry |= 1
+		encoded, isValid := encodeSink(sink.ID, sink.Retimed)
+		if isValid && t.budget.reserveOptional(name) {
+			*t.metadataEntry(name) = encoded
 		}
 	}
+}
+
+// encodeSink returns the ID of a sink, with Sink.Retimed in the lowest bit.
+func encodeSink(id string, isRetimed bool) (encoded moldau.Timestamp, isValid bool) {
+	number, err := strconv.ParseUint(id, 16, 32)
+	encoded = moldau.Timestamp(number << 1)
+	if isRetimed {
+		encoded |= 1
+	}
+	return encoded, err == nil
+}
+
+func decodeSink(application string, encoded moldau.Timestamp) upstreamSink {
+	id := fmt.Sprintf("%08x", int64(encoded>>1))
+	return upstreamSink{application: application, id: id, mayBeRetimed: encoded&1 != 0}
 }
 
 // writerSearch is the poller's knowledge of the other groups.
 type writerSearch struct {
 	searchResult // of the last search
-	// topics has the input topics in which a header was read.
+	// topics has the input topics whose writers are searched for.
 	topics     map[string]searchedTopic
 	running    chan searchResult // nil unless a search is running
 	startedAt  time.Time         // of the last search
@@ -82,17 +92,40 @@ type searchResult struct {
 	found map[string][]upstreamSink
 	// byDeadLetterName has each group under the name that it would have in the header of a dead letter.
 	byDeadLetterName map[string]string
-	err              error // the first failure, other than the denial of a group's offsets
-	isDenied         bool  // the groups may not be listed
+	withoutMetadata  map[string]string // the groups with lacksMetadata, by inactiveWriterEntry
+	downstream       map[string]bool   // the applications whose output depends on that of this one
+	err              error             // the first failure, other than the denial of a group's offsets
+	isDenied         bool              // the groups may not be listed
 }
 
 type listedGroup struct {
-	inspectAt time.Time               // zero until it has been inspected
-	outputs   map[string]upstreamSink // by the hash of the topic
+	inspectAt time.Time // zero until it has been inspected
+	outputs   outputSinks
+	// inputs has the hashes of the topics that it reads. writers has the applications whose headers it has
+	// read there, which may have chosen their topics per record.
+	inputs  []string
+	writers []string
+	// lacksMetadata is set for a group of ordinary consumers, or if a tool has set its offsets.
+	lacksMetadata bool
+}
+
+// inspect takes the inputs and outputs from the offsets of the group.
+func (g *listedGroup) inspect(offsets upstreamOffsets) {
+	g.lacksMetadata = len(offsets.withoutMetadata) > 0
+	if g.lacksMetadata { // what is known about it remains the best guess
+		return
+	}
+	topics := make(map[string]bool)
+	for _, o := range offsets.current {
+		topics[topicHash(o.Topic)] = true
+	}
+	g.inputs = slices.Collect(maps.Keys(topics))
+	g.writers = writingApplications(offsets.current)
+	g.outputs = offsets.outputs
 }
 
 // searchWriters starts a search if one is due, and takes over the result of one that has ended. topics are
-// those in which a header was read. It returns the current time, because it may wait.
+// those that may have writers. It returns the current time, because it may wait.
 func (pp *progressPoller) searchWriters(ctx context.Context, now time.Time, topics []string) time.Time {
 	w := &pp.search
 	w.setTopics(topics, now)
@@ -224,11 +257,12 @@ func (pp *progressPoller) searchGroups(ctx context.Context, known map[string]lis
 			group.inspectAt = now
 		}
 		if offsets.isComplete {
-			group.outputs = outputsIn(offsets.current, due[n])
+			group.inspect(offsets)
 		}
 		groups[due[n]] = group
 	}
 	result.indexGroups()
+	result.findDownstream(pp.instance.config.Application, pp.instance.plan.Outputs)
 	return result
 }
 
@@ -246,13 +280,12 @@ func dueGroups(groups map[string]listedGroup, now time.Time) []string {
 	return append(first, repeated[:min(len(repeated), maxRepeatedInspections)]...)
 }
 
-// outputsIn returns the sinks that the offsets of an application name, by the hashes of their topics.
-func outputsIn(offsets []committedOffset, application string) map[string]upstreamSink {
-	sinks := make(map[string]upstreamSink)
+// outputsIn returns the sinks that the offsets of an application name.
+func outputsIn(offsets []committedOffset, application string) outputSinks {
+	sinks := make(outputSinks)
 	for _, o := range offsets {
 		for topic, value := range o.entries.withPrefix(outputEntryPrefix) {
-			id := fmt.Sprintf("%08x", int64(value>>1))
-			sink := upstreamSink{application: application, id: id, mayBeRetimed: value&1 != 0}
+			sink := decodeSink(application, value)
 			if len(sink.String()) <= maxWriterNameBytes { // otherwise it counts as an ordinary producer
 				sinks[topic] = sink
 			}
@@ -261,14 +294,44 @@ func outputsIn(offsets []committedOffset, application string) map[string]upstrea
 	return sinks
 }
 
-// indexGroups sets r.found and r.byDeadLetterName.
+// indexGroups sets r.found, r.byDeadLetterName and r.withoutMetadata.
 func (r *searchResult) indexGroups() {
 	r.found = make(map[string][]upstreamSink)
+	r.withoutMetadata = make(map[string]string)
 	r.byDeadLetterName = make(map[string]string, len(r.groups))
 	for name, group := range r.groups {
 		r.byDeadLetterName[deadLetterWriterName(name)] = name
+		if group.lacksMetadata {
+			r.withoutMetadata[inactiveWriterEntry(name)] = name
+		}
 		for topic, sink := range group.outputs {
 			r.found[topic] = append(r.found[topic], sink)
+		}
+	}
+}
+
+// findDownstream sets r.downstream, given the ID and the output topics of this application.
+func (r *searchResult) findDownstream(application string, outputs map[string]*Sink) {
+	r.downstream = map[string]bool{application: true}
+	topics := make(map[string]bool)
+	for topic := range outputs {
+		topics[topicHash(topic)] = true
+	}
+	isDownstreamTopic := func(topic string) bool { return topics[topic] }
+	isDownstream := func(name string) bool { return r.downstream[name] }
+	for hasGrown := true; hasGrown; {
+		hasGrown = false
+		for name, group := range r.groups {
+			readsTopic := slices.ContainsFunc(group.inputs, isDownstreamTopic)
+			readsWriter := slices.ContainsFunc(group.writers, isDownstream)
+			if isDownstream(name) || (!readsTopic && !readsWriter) {
+				continue
+			}
+			r.downstream[name] = true
+			hasGrown = true
+			for topic := range group.outputs {
+				topics[topic] = true
+			}
 		}
 	}
 }

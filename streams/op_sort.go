@@ -1,0 +1,106 @@
+package streams
+
+import (
+	"slices"
+
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+)
+
+// SortByTime puts the records of each partition in timestamp order, like ORDER BY on a time attribute in
+// Flink SQL. It is for input that is out of order, such as the output of another application, before an
+// operator whose result depends on the order: a processor, ToTable, or an aggregation that has a TimeToLive
+// or is not commutative. For a stream-table join, use a Versioned table and Grace instead.
+//
+// Each record waits in a store until the watermark has passed its timestamp by the Grace period. Records with
+// the same timestamp keep their order. A record that is further behind is forwarded at once, and is
+// counted in late_records_total.
+//
+// The stream needs serdes, and is repartitioned first if its keys have changed. Sort after the last
+// change of the keys and the last Merge, which would lose the order; Build rejects that.
+func (s Stream[K, V]) SortByTime(opts ...SortOption) Stream[K, V] {
+	b := s.b
+	o := parseOptions(opts)
+	grace, problem := o.windowGrace()
+	if problem != "" {
+		b.addError("%s", problem)
+	}
+	store := o.store
+	if store == "" {
+		store = b.generateName("KSTREAM-SORT-STATE-STORE-")
+	}
+	if s.repartitionRequired {
+		s = s.repartition(store, o.store == "" /* generated */, 0 /* partitions */)
+		s.out.node.keepNullKeys = true
+	}
+	n := b.addNode(processorNode, "KSTREAM-SORT-", o)
+	sorted := newStream(b, n, s.keys, s.values, false /* repartitionRequired */)
+	openBuffer := addRecordBuffer(s, n, store, grace)
+	s.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, V]) {
+		buffer := openBuffer(task, sorted.out.open(task))
+		buffer.sequence = task.CommittedTime(store)
+		dropped := task.DropCounters(n.name)
+		return failOnError(task, n, func(r *Record[K, V]) error {
+			if r.Timestamp < buffer.due.Now() {
+				dropped.PartlyLate()
+			}
+			return buffer.process(r)
+		})
+	})
+	return sorted
+}
+
+func (n *node) isSort() bool { return n.buffersRecords && len(n.joinedWith) == 0 }
+
+// checkSorts records a build error for each sort that would make results wrong. Each task releases its
+// records in bursts, so they are not in order with those of other tasks or inputs.
+func (b *Builder) checkSorts() {
+	sorts := filterNodes(b.nodes, (*node).isSort)
+	if len(sorts) == 0 {
+		return
+	}
+	g := newWaitGraph(splitSubtopologies(b.nodes))
+	for _, sort := range sorts {
+		if lostAt := g.whereOrderIsLost(sort); lostAt != nil {
+			b.addError("the order of %s is lost at %s: call SortByTime after the last Merge and the last change "+
+				"of the keys, as in SelectKey, SortByTime, GroupByKey", sort.name, lostAt.name)
+		}
+		sorted := g.downstream(sort)
+		for _, join := range filterNodes(g.nodes, g.isStreamTableJoin) {
+			waitsForSort := join.buffersRecords || slices.Contains(sorted, join)
+			if !waitsForSort && sharesNode(sorted, g.tablesLookedUpBy(join)) {
+				b.addError("%s would miss the rows that %s still holds: make its table Versioned, and give the "+
+					"join a Grace", join.name, sort.name)
+			}
+		}
+	}
+}
+
+// whereOrderIsLost returns a merge or an internal topic that the records of sort pass before they reach any
+// state, or on their way to an expiring aggregate. It returns nil if there is none.
+func (g *flowGraph) whereOrderIsLost(sort *node) *node {
+	untilState := func(n *node) []*node {
+		if n.isUserProcessor || n.isKeyed() {
+			return nil
+		}
+		return g.successorsUnlessSorted(n)
+	}
+	beforeState := reachable(untilState, sort.children...)
+	for _, n := range filterNodes(reachable(g.successorsUnlessSorted, sort.children...), (*node).interleavesInputs) {
+		behind := reachable(g.successorsUnlessSorted, n)
+		feedsAggregate := slices.ContainsFunc(behind, func(d *node) bool { return d.restartsAggregates })
+		if feedsAggregate || slices.Contains(beforeState, n) {
+			return n
+		}
+	}
+	return nil
+}
+
+func (n *node) interleavesInputs() bool { return n.hasInternalTopic || len(n.parents) > 1 }
+
+// successorsUnlessSorted returns the nodes that get the records of n in the order in which n gets them.
+func (g *flowGraph) successorsUnlessSorted(n *node) []*node {
+	if n.isSort() {
+		return nil
+	}
+	return g.successors(n)
+}
