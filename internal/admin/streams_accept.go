@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/offsetmeta"
@@ -54,7 +55,8 @@ func (cl *Client) AcceptApplication(ctx context.Context, a *Application, opt Acc
 			Hint:    fmt.Sprintf("set them first with: moldau group seek %s --topic TOPIC --to end", name),
 		}
 	}
-	accept := offsetmeta.Accept
+	now := time.Now().UnixMilli()
+	accept := func(metadata string) string { return offsetmeta.AcceptAt(metadata, now) }
 	if opt.GlobalTables {
 		accept = offsetmeta.AcceptGlobalTopics
 	}

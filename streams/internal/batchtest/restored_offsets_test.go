@@ -92,6 +92,61 @@ func (r textRun) expectRefusalUntilAccepted() {
 	r.expectRestart()
 }
 
+func TestAcceptedOffsetsAreRestored(t *testing.T) {
+	forEachRepartitionedCount(t, func(t *testing.T, r textRun) {
+		accept := func() {
+			r.elapsed += time.Minute
+			now := r.instances[0].now().UnixMilli()
+			r.cluster.EditOffsets(application, func(o *cluster.Offset) {
+				o.Metadata = offsetmeta.AcceptAt(o.Metadata, now)
+			})
+			r.elapsed += time.Minute
+		}
+		accept()
+		restore := r.saveOffsets()
+		r.putInEachPartition()
+		r.expectRestart()
+		restore(func(moldau.TopicPartition) bool { return true })
+		r.expectRefusal(wereRestored)
+		accept()
+		r.expectRestart()
+		r.expectRestart()
+	})
+}
+
+// An application without a repartition topic has no copies of its offsets.
+func TestAcceptedOffsetsBehindTheChangelogAreReported(t *testing.T) {
+	t.Parallel()
+	const warning = "the accepted offsets are older than the store"
+	r := newTextRun(t, 1)
+	log := r.startLogged()
+	r.putMinutes(0)
+	r.accept()
+	restore := r.saveOffsets()
+	r.expectRestart()
+	r.putMinutes(1)
+	restore(func(moldau.TopicPartition) bool { return true })
+	r.expectRestart()
+	if n := strings.Count(log.String(), warning); n != 1 {
+		t.Errorf("got %d warnings, want 1:\n%s", n, log)
+	}
+}
+
+func TestTrimmedCopiesAreReported(t *testing.T) {
+	forEachRepartitionedCount(t, func(t *testing.T, r textRun) {
+		copies := moldau.TopicPartition{Topic: offsetCopiesTopic}
+		bounds, err := r.cluster.Bounds(t.Context(), []moldau.TopicPartition{copies})
+		r.must(err)
+		r.must(r.cluster.DeleteRecords(t.Context(), []cluster.Position{cluster.At(copies, bounds[0].HighWatermark)}))
+		log := captureLog(&r.instances[0].config)
+		r.expectRestart()
+		r.expectRestart()
+		if n := strings.Count(log.String(), "copies of the offsets were deleted"); n != 1 {
+			t.Errorf("the loss was reported %d times", n)
+		}
+	})
+}
+
 func TestOffsetsOfOneTaskAreRestored(t *testing.T) {
 	forEachRepartitionedCount(t, func(t *testing.T, r textRun) {
 		for partition := range int32(2) {

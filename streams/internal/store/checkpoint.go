@@ -215,11 +215,16 @@ func (s *Store) expectsNoLaterRecords(c checkpoint) bool {
 	return c.transactional && s.manager.config.ExactlyOnce
 }
 
-// checkRestored returns an error if the restore has found updates that c does not include. The
+// isAheadOf reports whether the restore has found updates that the transaction of c does not include. The
 // records below c.start do not count, because the owner that committed c may never have seen them.
-// If a mismatch was accepted, the caller passes an empty c, which allows everything.
+func (s *Store) isAheadOf(c checkpoint) bool {
+	hasLaterRecords := s.last.isKnown() && s.last.end > max(c.last.end, c.start)
+	return c.transactional && hasLaterRecords
+}
+
+// checkRestored returns an error if the store is ahead of c. An empty c allows everything.
 func (s *Store) checkRestored(c checkpoint) error {
-	if !c.transactional || !s.last.isKnown() || s.last.end <= max(c.last.end, c.start) {
+	if !s.isAheadOf(c) {
 		return nil
 	}
 	if !s.expectsNoLaterRecords(c) { // the first commit without a transaction may have failed

@@ -91,7 +91,7 @@ func (s *Store) restoreOnce(
 	case committed.isAccepted && (err == nil || hasLostRecords):
 		// The operator has run `moldau streams accept`, so the changelog counts as it is.
 		s.generation = committed.nextGeneration(now)
-		committed = checkpoint{}
+		return s.replayAccepted(ctx, committed, bounds, now)
 	case hasLostRecords && bounds.LogStart > committed.start:
 		return s.resumeTrimmed(ctx, committed, bounds, now, err)
 	case err != nil:
@@ -100,6 +100,21 @@ func (s *Store) restoreOnce(
 		s.generation = committed.nextGeneration(now)
 	}
 	return s.replayAndCheck(ctx, committed, bounds, now)
+}
+
+// replayAccepted replays the changelog without checks. It warns if that is ahead of the accepted checkpoint,
+// because the offsets may have been saved after they were accepted, and restored later.
+func (s *Store) replayAccepted(
+	ctx context.Context, accepted checkpoint, bounds cluster.Bounds, now moldau.Timestamp,
+) error {
+	if err := s.replayAndCheck(ctx, checkpoint{}, bounds, now); err != nil {
+		return err
+	}
+	if s.isAheadOf(accepted) {
+		s.manager.config.Logger.Warn("the accepted offsets are older than the store, which may count records twice",
+			"store", s.spec.Name, "changelog", s.Changelog())
+	}
+	return nil
 }
 
 // restoreFromRows keeps local rows that are the committed state of a changelog with the loss that lost

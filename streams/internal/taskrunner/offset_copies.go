@@ -25,6 +25,10 @@ func copyGenerationEntry() string {
 	return offsetmeta.CheckpointPrefix + offsetmeta.HashStore(streamstopic.OffsetCopiesStore)
 }
 
+// acceptedAt returns the wall-clock time at which `moldau streams accept` has committed an offset with these
+// entries, or 0 if that is unknown.
+func (e entries) acceptedAt() moldau.Timestamp { return max(0, -e[offsetmeta.AcceptanceEntry()]) }
+
 // offsetCopy is the value of a record in that topic. The key is the name of the input partition.
 type offsetCopy struct {
 	// generation grows whenever the offset may rightly have moved back, as after `moldau streams accept`
@@ -159,6 +163,9 @@ func (t *Task) openOffsetCopy(in *inputPartition, checkpoint entries) {
 	}
 	last := copies.find(in.queue.TopicPartition)
 	generation := checkpoint[copyGenerationEntry()]
+	if generation == 0 && checkpoint.acceptedAt() > last.generation {
+		generation = checkpoint.acceptedAt() // so that the copies reveal a second start from this accepted offset
+	}
 	if generation == 0 {
 		generation = t.worker.generationAfter(last.generation)
 	}

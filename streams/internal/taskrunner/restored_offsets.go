@@ -2,6 +2,7 @@ package taskrunner
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -21,6 +22,7 @@ type copiesCheck struct {
 	member    string
 	waited    time.Duration // for the copies
 	isRead    bool          // or given up
+	isTrimmed bool          // the topic has lost its start
 	hasPassed bool
 }
 
@@ -76,6 +78,7 @@ func (i *Instance) readOffsetCopies(ctx context.Context, waited time.Duration) e
 	if err != nil {
 		return err
 	}
+	i.offsetCopies.lastCheck.isTrimmed = bounds[p].LogStart > 0
 	at := cluster.At(p, bounds[p].LogStart)
 	for at.Offset < bounds[p].LastStable {
 		var batches []record.Batch
@@ -136,9 +139,16 @@ func (i *Instance) compareOffsetsWithCopies(ctx context.Context) error {
 		return err
 	}
 	topics := i.topicsFeedingState()
+	feedsNoState := func(o committedOffset) bool { return topics[o.Topic] == 0 }
+	copied := slices.DeleteFunc(decodeOffsets(offsets), feedsNoState)
+	if slices.ContainsFunc(copied, i.offsetCopies.hasLostCopyOf) {
+		i.log("copies of the offsets were deleted, so restored offsets may go unnoticed",
+			errors.New("the copies are written again; keep the topic's cleanup.policy at compact"),
+			"topic", i.offsetCopies.partition.Topic)
+	}
 	var warning error
-	for _, o := range decodeOffsets(offsets) {
-		if topics[o.Topic] == 0 || !i.offsetCopies.contradicts(o) {
+	for _, o := range copied {
+		if !i.offsetCopies.contradicts(o) {
 			continue
 		}
 		// A transaction can complete in the topic before it does in the group. Each offset gets its
@@ -201,12 +211,19 @@ func (i *Instance) logPossibleRestore(evidence error) {
 		evidence)
 }
 
-// contradicts reports whether a task has committed o, and its copy is of a later commit.
+// hasLostCopyOf reports whether o has had a copy that retention or a tool has deleted.
+func (c *offsetCopies) hasLostCopyOf(o committedOffset) bool {
+	_, wasCopied := o.entries[copyGenerationEntry()]
+	return c.lastCheck.isTrimmed && wasCopied && c.find(o.TopicPartition).generation == 0
+}
+
+// contradicts reports whether o was committed by a task or accepted, and its copy is of a later commit.
 func (c *offsetCopies) contradicts(o committedOffset) bool {
-	if o.entries.get(offsetEntry) != moldau.Timestamp(o.Offset) { // it is accepted, or checkOffsets handles it
-		return false
-	}
 	last := c.find(o.TopicPartition)
+	if o.entries.get(offsetEntry) != moldau.Timestamp(o.Offset) { // it is accepted, or checkOffsets handles it
+		acceptedAt := o.entries.acceptedAt()
+		return acceptedAt != 0 && last.isAheadOf(acceptedAt, o.Offset)
+	}
 	generation, hasGeneration := o.entries[copyGenerationEntry()]
 	if !hasGeneration {
 		return last.position.offset > o.Offset
@@ -223,6 +240,10 @@ func (c offsetCopy) provesRestoreOf(checkpoint entries) bool {
 	}
 	if _, hasGeneration := checkpoint[copyGenerationEntry()]; hasGeneration {
 		return true
+	}
+	// A later generation may also result from a slow clock on the machine that has accepted the offset.
+	if acceptedAt := checkpoint.acceptedAt(); acceptedAt != 0 {
+		return c.generation == acceptedAt
 	}
 	isSameTopic := c.topicID != 0 && c.topicID == checkpoint[topicIDEntry]
 	// An earlier version writes no copies, so it may have continued from offsets that were accepted or
