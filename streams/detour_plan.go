@@ -298,6 +298,9 @@ func (g *flowGraph) whyOrderChanges(source *node) string {
 	// input record itself, which changes the time by which its reads find rows expired, and whether
 	// they count as late.
 	mayEmitByClock := func(n *node) bool { return n.timersMayForward || n.maxOutputDelay > 0 || n.deletesExpiredRows }
+	if found := filterNodes(before, (*node).isSort); len(found) > 0 {
+		return found[0].name + " emits records by a clock: sort behind the loop instead"
+	}
 	if found := filterNodes(before, mayEmitByClock); len(found) > 0 {
 		return found[0].name + " may emit records by a clock: put Repartition behind it, before the stream branches"
 	}

@@ -62,40 +62,51 @@ func (b *Builder) checkSorts() {
 	for _, sort := range sorts {
 		if lostAt := g.whereOrderIsLost(sort); lostAt != nil {
 			b.addError("the order of %s is lost at %s: call SortByTime after the last Merge and the last change "+
-				"of the keys, as in SelectKey, SortByTime, GroupByKey", sort.name, lostAt.name)
+				"of the keys, as in Merge, SelectKey, SortByTime, GroupByKey, which also replaces Cogroup",
+				sort.name, lostAt.name)
 		}
 		sorted := g.downstream(sort)
 		for _, join := range filterNodes(g.nodes, g.isStreamTableJoin) {
-			waitsForSort := join.buffersRecords || slices.Contains(sorted, join)
-			if !waitsForSort && sharesNode(sorted, g.tablesLookedUpBy(join)) {
+			delaysTable := sharesNode(sorted, g.tablesLookedUpBy(join))
+			delaysStream := slices.Contains(sorted, join)
+			switch {
+			case delaysTable == delaysStream:
+			case delaysTable && !join.buffersRecords:
 				b.addError("%s would miss the rows that %s still holds: make its table Versioned, and give the "+
 					"join a Grace", join.name, sort.name)
+			case delaysStream && !join.readsVersionedTable:
+				b.addError("%s would find later rows for the records that %s has held: make its table Versioned, "+
+					"or join before the sort", join.name, sort.name)
 			}
 		}
 	}
 }
 
-// whereOrderIsLost returns a merge or an internal topic that the records of sort pass before they reach any
-// state, or on their way to an expiring aggregate. It returns nil if there is none.
+// whereOrderIsLost returns a merge or an internal topic between sort and an operator that needs its order, or
+// nil. Once the records have passed other state, only an expiring aggregate counts as one.
 func (g *flowGraph) whereOrderIsLost(sort *node) *node {
+	keepsState := func(n *node) bool { return n.isUserProcessor || n.isKeyed() }
 	untilState := func(n *node) []*node {
-		if n.isUserProcessor || n.isKeyed() {
+		if keepsState(n) {
 			return nil
 		}
 		return g.successorsUnlessSorted(n)
 	}
 	beforeState := reachable(untilState, sort.children...)
-	for _, n := range filterNodes(reachable(g.successorsUnlessSorted, sort.children...), (*node).interleavesInputs) {
-		behind := reachable(g.successorsUnlessSorted, n)
-		feedsAggregate := slices.ContainsFunc(behind, func(d *node) bool { return d.restartsAggregates })
-		if feedsAggregate || slices.Contains(beforeState, n) {
+	inTask := descendantsInTask(sort)
+	isOtherInput := func(parent *node) bool { return !slices.Contains(inTask, parent) }
+	for _, n := range reachable(g.successorsUnlessSorted, sort.children...) {
+		interleaves := n.hasInternalTopic || slices.ContainsFunc(n.parents, isOtherInput)
+		needsOrder := func(d *node) bool {
+			isFirstState := keepsState(d) && slices.Contains(beforeState, d)
+			return d.restartsAggregates || (isFirstState && g.dependsOnOrder(d))
+		}
+		if interleaves && slices.ContainsFunc(reachable(g.successorsUnlessSorted, n), needsOrder) {
 			return n
 		}
 	}
 	return nil
 }
-
-func (n *node) interleavesInputs() bool { return n.hasInternalTopic || len(n.parents) > 1 }
 
 // successorsUnlessSorted returns the nodes that get the records of n in the order in which n gets them.
 func (g *flowGraph) successorsUnlessSorted(n *node) []*node {

@@ -217,6 +217,7 @@ func TestTemporalJoinEqualsBatch(t *testing.T) {
 		}
 		for key := range model.versions { // releases the last records
 			updates.SendRecord(textAt(key, "end", 1000))
+			stream.SendRecord(textAt(key, "~", 1000)) // a tombstone is not joined
 		}
 		checkRecords(t, seed, sortedCopy(textOutput(d, "out")), sortedCopy(want))
 		for _, one := range streamtest.Output(d, "out", serde.String, serde.String).All() {

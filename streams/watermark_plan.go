@@ -52,9 +52,9 @@ func (g *flowGraph) nodesAwaitedByClock(n *node) []*node {
 	// rows must not expire, before the input of the joins that read them has got that far.
 	tableSources := upstreamSourcesInTask(g.tablesLookedUpBy(n)...)
 	others := slices.Concat(tableSources, g.inputsAwaitedToClose(n), g.inputsOfLookups(n))
-	if n.buffersRecords { // that includes the updates which an operator still holds
-		others = append(others, filterNodes(ancestorsInTask(g.tablesLookedUpBy(n)...), (*node).holdsRecords)...)
-	}
+	// That includes the updates in a sort. Other operators that delay records may be waiting for the join.
+	sortsPromptInput := func(a *node) bool { return a.isSort() && !g.isDelayedUpstream(a.parents[0]) }
+	others = append(others, filterNodes(ancestorsInTask(g.tablesLookedUpBy(n)...), sortsPromptInput)...)
 	// A lookup may derive from n itself. If its records are delayed, it may be waiting for the clock of n.
 	derived := g.downstream(n)
 	mayWaitForClock := func(other *node) bool { return slices.Contains(derived, other) && g.isDelayedUpstream(other) }
@@ -212,6 +212,9 @@ func (g *flowGraph) describeSinks() {
 		if len(lookups.Watermark.Sources) > 0 {
 			g.sinks[n] = share(lookups)
 		}
+		if n.buffersRecords { // they may become dead letters, whose watermark waits for all sinks
+			g.sinks[n] = share(&taskrunner.Sink{Watermark: g.watermarkInputs(ancestorsInTask(n))})
+		}
 	}
 }
 
@@ -263,9 +266,27 @@ func (g *flowGraph) groupSources() {
 		}
 		combinesInputs := len(n.parents) > 1
 		actsOnEventTime := n.aggregatesWindows() || n.maxOutputDelay > 0
-		if combinesInputs || actsOnEventTime {
+		if n.buffersRecords {
+			g.mergeGroups(n.parents)
+		} else if combinesInputs || actsOnEventTime {
 			awaited := slices.Concat(g.nodesAwaitedByClock(n), g.inputsOfRemoteLookups(n), g.inputsAwaitedToDelete(n))
 			g.mergeGroups(awaited)
+		}
+	}
+	for _, n := range g.nodes {
+		if n.buffersRecords {
+			g.letTableFollowStream(n)
+		}
+	}
+}
+
+// letTableFollowStream keeps an idle table from stopping a join with a grace period. The two share no group,
+// because a stream that pauses would then skip ahead to the table's newest update.
+func (g *flowGraph) letTableFollowStream(join *node) {
+	ofStream := g.sourceFlows(ancestorsInTask(join))[0].Group
+	for _, f := range g.sourceFlows(g.awaitedBy(join)) {
+		if f.Group != ofStream {
+			f.FollowedGroups = append(f.FollowedGroups, ofStream)
 		}
 	}
 }

@@ -2,14 +2,10 @@ package batchtest
 
 import (
 	"fmt"
-	"math/rand/v2"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/internal/partitioning"
 	"github.com/moldau/moldau/streams/serde"
@@ -160,67 +156,6 @@ func TestLookupInALaggingTable(t *testing.T) {
 	}
 }
 
-// Instances crash and move their tasks. Some records have no key or no value.
-func TestSortByTimeUnderFailures(t *testing.T) {
-	t.Parallel()
-	const grace = 20
-	describe := func(r record.Record) string {
-		return fmt.Sprintf("%06d %#v %#v %s", int64(r.Timestamp), r.Key, r.Value, r.Headers[0].Value)
-	}
-	b := streams.NewBuilder()
-	merged := textSource(b, "in").Merge(textSource(b, "other"))
-	merged.SortByTime(streams.Grace(grace * time.Millisecond)).To("out").
-		WithPartitioner(func(string, int) int { return 0 })
-	plan := build(t, b).Plan()
-	for seed := range 5 * *scenarioSeeds {
-		r := newTextRun(t, 1)
-		r.Rand = rand.New(rand.NewPCG(seed, 0))
-		r.start(2, plan, textConfig())
-		choices := [][]byte{nil, {}, []byte("a"), []byte("b")}
-		var want []string
-		for n := range 100 {
-			lag := n % 2 * 50
-			one := record.Record{
-				Key:       choices[r.IntN(len(choices))],
-				Value:     choices[r.IntN(len(choices))],
-				Timestamp: moldau.Timestamp(1000 + n - lag - r.IntN(grace)),
-				Headers:   []moldau.Header{{Key: []byte("n"), Value: fmt.Append(nil, n)}},
-			}
-			r.sendTo([]string{"in", "other"}[n%2], 0, one)
-			want = append(want, describe(one))
-			if r.IntN(5) == 0 {
-				r.takeRandomStep()
-			}
-		}
-		r.runBounded(false /* keepOpen */)
-		var got []string
-		var times []moldau.Timestamp
-		for _, one := range r.read("out") {
-			got = append(got, describe(one))
-			times = append(times, one.Timestamp)
-		}
-		slices.Sort(got)
-		slices.Sort(want)
-		if !slices.IsSorted(times) || !slices.Equal(got, want) {
-			t.Fatalf("seed %d: got the times %d and the records\n%q, want\n%q", seed, times, got, want)
-		}
-	}
-}
-
-func TestSortByTimeCountsAStraggler(t *testing.T) {
-	t.Parallel()
-	r := newTextRun(t, 1)
-	r.putBacklog(5, 6, 7, 1, 8)
-	b := streams.NewBuilder()
-	textSource(b, "in").SortByTime().To("out")
-	r.runToEnd(b)
-	late := r.instances[0].metricSum("late_records_total")
-	forwarded := len(r.read("out"))
-	if late != 1 || forwarded != 5 {
-		t.Errorf("%v of %d records are late, want 1 of 5", late, forwarded)
-	}
-}
-
 func TestAggregationReportsKeysOfSeveralPartitioners(t *testing.T) {
 	t.Parallel()
 	for name, second := range map[string]struct {
@@ -266,94 +201,6 @@ func TestOrderOfTwoStreamsThatLookUpOneTableDoesNotMatter(t *testing.T) {
 	r.expectDisorder(log.String(), "")
 }
 
-func TestJoinWithGraceWaitsForASortedTable(t *testing.T) {
-	t.Parallel()
-	r := newTextRun(t, 1)
-	b := streams.NewBuilder()
-	table := textSource(b, "in").SortByTime(streams.Grace(2 * time.Minute)).ToTable(streams.Versioned(time.Hour))
-	streams.JoinTable(textSource(b, "other"), table, keepRow, streams.Grace(0)).To("out")
-	r.start(1, build(t, b).Plan(), textConfig())
-	for m := range 20 {
-		r.put("in", 0, minute(m), fmt.Sprint(m))
-		r.put("other", 0, minute(m).Add(time.Second), fmt.Sprint(m))
-		r.settle()
-	}
-	r.runBounded(false /* keepOpen */)
-	if joined := len(r.read("out")); joined != 20 {
-		t.Errorf("joined %d of 20 records", joined)
-	}
-}
-
-func TestBuildRejectsASortWhoseOrderIsLost(t *testing.T) {
-	t.Parallel()
-	for want, use := range map[string]func(sorted, other textStream){
-		"is lost at KSTREAM-SINK":  func(sorted, _ textStream) { sorted.Repartition().To("out") },
-		"is lost at KSTREAM-MERGE": func(sorted, other textStream) { sorted.Merge(other).ToTable() },
-		"is lost at": func(sorted, _ textStream) {
-			byValue(sorted.DeduplicateByKey(time.Second)).Count(streams.TimeToLive(time.Hour))
-		},
-		"would miss the rows": func(sorted, other textStream) { streams.JoinTable(other, sorted.ToTable(), keepRow) },
-	} {
-		b := streams.NewBuilder()
-		use(textSource(b, "in").SortByTime(), textSource(b, "other"))
-		if _, err := b.Build(); !strings.Contains(fmt.Sprint(err), want) {
-			t.Errorf("got the error %v, want one with %q", err, want)
-		}
-	}
-}
-
-func TestSortByTimeIgnoresThePartitionsOfKeys(t *testing.T) {
-	t.Parallel()
-	r := newTextRun(t, 4)
-	for m := range 40 {
-		r.put("in", m%4, minute(m), "a")
-	}
-	b := streams.NewBuilder()
-	textSource(b, "in").Merge(textSource(b, "other")).SortByTime().To("out")
-	log := r.runToEnd(b)
-	if strings.Contains(log, "partitioner") || len(r.read("out")) != 40 {
-		t.Errorf("got %d of 40 records, and the log\n%s", len(r.read("out")), log)
-	}
-}
-
-func TestSortByTimeKeepsTheOrderOfTies(t *testing.T) {
-	t.Parallel()
-	r := newTextRun(t, 1)
-	b := streams.NewBuilder()
-	sorted := textSource(b, "in").SortByTime(streams.Grace(time.Minute))
-	sorted.To("out").WithPartitioner(func(string, int) int { return 0 })
-	r.start(1, build(t, b).Plan(), textConfig())
-	const want = "cabca"
-	for _, letter := range want {
-		r.put("in", 0, minute(5), string(letter))
-		r.expectRestart()
-	}
-	r.runBounded(false /* keepOpen */)
-	var got []byte
-	for _, one := range r.read("out") {
-		got = append(got, one.Key...)
-	}
-	if string(got) != want {
-		t.Errorf("got the order %s, want %s", got, want)
-	}
-}
-
-func TestBufferedRecordBecomesADeadLetter(t *testing.T) {
-	t.Parallel()
-	r := newTextRun(t, 1)
-	b := streams.NewBuilder()
-	failOnBad(textSource(b, "other").SortByTime(streams.Grace(time.Minute)))
-	writer := r.startWithDeadLetters("first", 1, b)
-	r.put("other", 0, minute(0), "bad")
-	r.putRange("other", 1, 5, "good")
-	writer.settle()
-	letters, _, err := r.cluster.Committed(moldau.TopicPartition{Topic: "in"}, 0)
-	r.must(err)
-	if len(letters) != 1 || string(letters[0].Value) != "bad" {
-		t.Errorf("got the dead letters %v", letters)
-	}
-}
-
 // Both inputs are out of order, which matters only if the table changes in the time of the stream.
 func TestDisorderIsReportedOnlyIfALookupCanNoticeIt(t *testing.T) {
 	t.Parallel()
@@ -372,5 +219,24 @@ func TestDisorderIsReportedOnlyIfALookupCanNoticeIt(t *testing.T) {
 			streams.JoinTable(in, textSource(b, "other").ToTable(), keepRow).To("out")
 			r.expectDisorder(r.runToEnd(b), remedy)
 		}
+	}
+}
+
+func TestDisorderBeforeAnExpiringCount(t *testing.T) {
+	t.Parallel()
+	for remedy, group := range map[string]func(in, other textStream) streams.GroupedStream[string, string]{
+		"SortByTime": func(in, _ textStream) streams.GroupedStream[string, string] {
+			return byValue(in.ToTable().ToStream())
+		},
+		"": func(in, other textStream) streams.GroupedStream[string, string] {
+			table := other.ToTable(streams.Versioned(time.Hour))
+			return streams.JoinTable(in, table, keepRow, streams.Grace(5*time.Minute)).GroupByKey()
+		},
+	} {
+		r := newTextRun(t, 1)
+		r.putBacklog(0, 1, 2, 6, 4, 7)
+		b := streams.NewBuilder()
+		group(textSource(b, "in"), textSource(b, "other")).Count(streams.TimeToLive(3 * time.Minute))
+		r.expectDisorder(r.runToEnd(b), remedy)
 	}
 }

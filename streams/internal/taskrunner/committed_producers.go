@@ -29,7 +29,8 @@ const maxWriterNameBytes = 800
 var (
 	errTooManyWriters = errors.New("the partition does not become idle, and after a restart or a rebalance holds " +
 		"the watermark until each of them has written again; give them shorter IDs or separate topics")
-	errLongWriterName = errors.New("its records may be dropped as late; give it a shorter ID")
+	errTooManyIdleWriters = errors.New("their records may be late; delete the groups of retired writers")
+	errLongWriterName     = errors.New("its records may be dropped as late; give it a shorter ID")
 )
 
 // logLongWriterName reports, once for p, a watermark header that exceeds maxWriterNameBytes.
@@ -73,7 +74,11 @@ func (t *Task) fitProducerEntries(p *inputPartition) {
 	for entry := range p.clock.producerDetails() {
 		absentBytes += entryBytes(entry)
 	}
-	p.clock.omitsAbsentWriters = absentBytes > max(room, 0)
+	lacksRoom := absentBytes > max(room, 0)
+	if lacksRoom && !p.clock.omitsAbsentWriters && len(p.clock.inactiveWriters) > 0 {
+		t.Warn("offset metadata cannot list the idle writers of a topic", errTooManyIdleWriters, "topic", p.queue.Topic)
+	}
+	p.clock.omitsAbsentWriters = lacksRoom
 	omitted := p.clock.omittedWriters()
 	if omitted == 0 || p.clock.loggedOmitted {
 		return

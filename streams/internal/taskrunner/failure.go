@@ -66,7 +66,7 @@ func isSkippedBySerde(f Failure) bool {
 
 // newFailure returns a Failure, without its error, for the record in, which may be nil.
 func (t *Task) newFailure(node string, in *Input) Failure {
-	f := Failure{Task: t.ID, Node: node, In: in, Row: t.update.row, Attempt: t.attempt(in)}
+	f := Failure{Task: t.ID, Node: node, In: in, Row: t.update.row, Attempt: t.attempt(in, t.update.record)}
 	f.Raw = t.update.record
 	if in != nil {
 		f.Raw = in.source.withUserHeaders(&in.raw)

@@ -61,6 +61,8 @@ type Flow struct {
 	// Group is a number that sources share if their records reach the same clock or the same output
 	// topic. An idle source follows the watermark of the others in its group.
 	Group int
+	// FollowedGroups are further groups that it follows while it is idle, and that do not follow it.
+	FollowedGroups []int
 	// ExtractsTimestamps is set if the source replaces the timestamps of its records.
 	ExtractsTimestamps bool
 	// IsDetour is set if each task sends the input of an operator through this topic to itself.

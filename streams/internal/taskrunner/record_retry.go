@@ -3,9 +3,12 @@ package taskrunner
 import (
 	"context"
 	"errors"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/serde"
 )
@@ -68,6 +71,7 @@ func (t *Task) RetrierFor(s SuspendedRecord, node string, retriesBeforeHandler i
 	f.Row = s.update.row // the key of the table's row, which the error then names
 	if f.In == nil {
 		f.Raw = s.update.record
+		f.Attempt = t.attempt(nil /* input */, f.Raw)
 	}
 	return Retrier{
 		worker:               t.worker,
@@ -149,20 +153,38 @@ func (e *retryError) Error() string { return e.failure.wrap().Error() }
 
 // pendingRetry is the state of a retry by rollback. It survives rollbacks.
 type pendingRetry struct {
-	record   cluster.Position // zero if the failure had no record
-	attempts int              // that have failed
+	// attempts counts the failed attempts at each record until it is committed. The rollback for one record also
+	// undoes the skip of an earlier one, whose attempts must not start again.
+	attempts map[failedRecord]int
 	before   int              // records to commit before waiting
 	resumeAt moldau.Timestamp // wall-clock time; 0 once the task has resumed
+}
+
+// failedRecord identifies a record across rollbacks. It is zero for a failure without one.
+type failedRecord struct {
+	position  cluster.Position // of an input record
+	content   letterDigest     // of a buffered record
+	timestamp moldau.Timestamp // of a buffered record
+}
+
+func identifyRecord(in *Input, buffered *record.Record) failedRecord {
+	if in == nil && buffered != nil {
+		return failedRecord{content: digestLetter("" /* topic */, buffered), timestamp: buffered.Timestamp}
+	}
+	return failedRecord{position: recordPosition(in)}
 }
 
 // scheduleRetry makes the task wait at the failed record once it is reopened.
 func (w *Worker) scheduleRetry(e *retryError) {
 	f, backoff := e.failure, w.backoffAfter(e.failure.Attempt)
 	r := &pendingRetry{
-		record:   recordPosition(f.In),
-		attempts: f.Attempt,
+		attempts: make(map[failedRecord]int),
 		resumeAt: w.now + moldau.Timestamp(backoff.Milliseconds()),
 	}
+	if earlier := w.retries[f.Task]; earlier != nil {
+		r.attempts = earlier.attempts
+	}
+	r.attempts[identifyRecord(f.In, f.Raw)] = f.Attempt
 	if !w.hasManualTime() {
 		// The failed call may have been slow.
 		r.resumeAt = moldau.Timestamp(w.instance.now().Add(backoff).UnixMilli())
@@ -188,12 +210,19 @@ func recordPosition(in *Input) cluster.Position {
 	return cluster.Position{TopicPartition: in.queue.TopicPartition, Offset: in.Offset}
 }
 
-// attempt returns the number of the current attempt at the record in, which may be nil.
-func (t *Task) attempt(in *Input) int {
-	if t.retry == nil || t.retry.record != recordPosition(in) {
+// attempt returns the number of the current attempt at an input record or a buffered one. Both may be nil.
+func (t *Task) attempt(in *Input, buffered *record.Record) int {
+	if t.retry == nil {
 		return 1
 	}
-	return t.retry.attempts + 1
+	return t.retry.attempts[identifyRecord(in, buffered)] + 1
+}
+
+// noteReleased lets the next commit forget the attempts at a buffered record, which may be nil.
+func (t *Task) noteReleased(buffered *record.Record) {
+	if buffered != nil && t.attempt(nil /* input */, buffered) > 1 {
+		t.uncommitted.retried = append(t.uncommitted.retried, identifyRecord(nil /* input */, buffered))
+	}
 }
 
 // retryBudget returns how many records the task may process before it must wait for a retry.
@@ -228,11 +257,22 @@ func (t *Task) advanceRetry() {
 	// A failure without a record has no position to recognize it by. Once the task has resumed and
 	// committed records, a further failure counts as a new one.
 	hasResumed := r.resumeAt == 0
-	hadNoRecord := r.record.Topic == ""
-	if hasResumed && hadNoRecord && t.uncommitted.records > 0 {
+	if hasResumed && t.uncommitted.records > 0 {
+		delete(r.attempts, failedRecord{})
+	}
+	maps.DeleteFunc(r.attempts, func(failed failedRecord, _ int) bool { return t.hasProcessed(failed) })
+	if hasResumed && len(r.attempts) == 0 {
 		delete(t.worker.retries, t.ID)
 		t.retry = nil
 	}
+}
+
+// hasProcessed reports whether the commit that has just ended includes a record.
+func (t *Task) hasProcessed(failed failedRecord) bool {
+	hasPassed := func(p *inputPartition) bool {
+		return p.queue.TopicPartition == failed.position.TopicPartition && p.position > failed.position.Offset
+	}
+	return slices.ContainsFunc(t.inputs, hasPassed) || slices.Contains(t.uncommitted.retried, failed)
 }
 
 // awaitSerde waits after a serde failed temporarily while a task was being opened. A test that

@@ -433,6 +433,13 @@ func (w inputWatermark) atMost(limit inputWatermark) inputWatermark {
 	return w
 }
 
+func (w inputWatermark) atLeast(other inputWatermark) inputWatermark {
+	if other.watermark > w.watermark {
+		return other
+	}
+	return w
+}
+
 // groupProgress is the state of the input partitions of one Flow.Group in a snapshot.
 type groupProgress struct {
 	inputWatermark
@@ -485,7 +492,13 @@ func (s *progressSnapshot) sourceWatermarkOf(source trackedSource, config *Confi
 		}
 		return lowest
 	}
-	own := s.watermarkOf(source.partitions, config).atMost(s.upstreamLimitOf(source.partitions))
+	limit := s.upstreamLimitOf(source.partitions)
+	own := s.watermarkOf(source.partitions, config).atMost(limit)
+	if own.isIdle() {
+		for _, followed := range source.Flow.FollowedGroups {
+			own = own.atLeast(s.sourceGroups[followed].atMost(limit))
+		}
+	}
 	group := s.sourceGroups[source.Flow.Group]
 	if group.watermark > own.watermark || (own.isIdle() && group.watermark == own.watermark) {
 		return group.inputWatermark

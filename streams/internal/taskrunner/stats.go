@@ -138,7 +138,7 @@ func (i *Instance) dropCounters(node string) *dropCounters {
 }
 
 var (
-	errLate = errors.New("their windows were already closed, or their rows had expired; " +
+	errLate = errors.New("their windows were already closed, their rows had expired, or a sort had passed them; " +
 		"increase streams.Grace if a partition is out of order, increase Config.IdleTimeout if its producer pauses, " +
 		"set Config.MaxTimestampLead if timestamps are too far ahead, or use App.CatchUp if RunToEnd closed them; " +
 		"to take back a watermark that is too far ahead, as after offsets were moved back, reset the application")

@@ -113,8 +113,9 @@ type Task struct {
 // uncommittedWork describes the work of a task since its last commit.
 type uncommittedWork struct {
 	records        int
-	wallClockFired bool // a wall-clock timer or alarm has fired
-	poisonHandled  bool // the poison record was passed to the failure handler
+	wallClockFired bool           // a wall-clock timer or alarm has fired
+	poisonHandled  bool           // the poison record was passed to the failure handler
+	retried        []failedRecord // the buffered records that were released again after a failure
 }
 
 // operatorFailure is the first error of the current record, timer or buffered update.
@@ -395,6 +396,7 @@ func (t *Task) RunBuffered(node string, buffered *record.Record, send func()) {
 		return
 	}
 	t.worker.pacer.emitted++ // the pacer sizes the next commit by this count
+	t.noteReleased(buffered)
 	recordFailure := t.failure
 	outer := t.update
 	t.failure = operatorFailure{}

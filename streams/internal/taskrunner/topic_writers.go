@@ -115,7 +115,8 @@ func (s *progressSnapshot) addSilentTopics(to map[string]topicWriters, own []com
 	}
 	for id, source := range s.inputPartitions() {
 		_, isKnown := to[id.Topic]
-		isLeftBehind := groupHasTime[source.Group] && !hasRecords[id.Topic]
+		followsTime := slices.ContainsFunc(source.FollowedGroups, func(group int) bool { return groupHasTime[group] })
+		isLeftBehind := (groupHasTime[source.Group] || followsTime) && !hasRecords[id.Topic]
 		if isLeftBehind && !isKnown {
 			to[id.Topic] = newTopicWriters()
 		}

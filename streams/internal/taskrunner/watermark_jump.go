@@ -42,7 +42,8 @@ func (c *Clock) moveTo(now moldau.Timestamp) {
 
 // errWatermarkJump lists the remedies. Late is a method of the streams and tables of package
 // streams, which returns the late records as a stream.
-var errWatermarkJump = errors.New("if timestamps that are too far ahead caused the jump, set " +
+var errWatermarkJump = errors.New("if a partition is out of order, increase streams.Grace; " +
+	"if timestamps that are too far ahead caused the jump, set " +
 	"Config.MaxTimestampLead, and reset the application to take the watermark back; if a partition was idle, " +
 	"increase Config.IdleTimeout; if RunToEnd closed the windows, use App.CatchUp; the method Late keeps such records")
 
