@@ -23,13 +23,14 @@ type twoMemberCluster struct {
 	joined        atomic.Bool  // the second member has joined
 	reassigned    atomic.Bool  // this member has received its new assignment
 	heartbeats    chan struct{}
-	loading       atomic.Bool // the group coordinator rejects commits
+	loading       atomic.Bool // the group coordinator rejects commits until the new assignment
 }
 
 func (c *twoMemberCluster) CommitOffsets(
 	ctx context.Context, t cluster.Transaction, by cluster.Member, offsets []cluster.Offset,
 ) error {
-	if c.loading.Load() {
+	// A task that has been opened again may commit before it fetches its record.
+	if c.loading.Load() && !c.reassigned.Load() {
 		return cluster.ErrorFor(errcode.CoordinatorLoadInProgress, "commit")
 	}
 	return c.Cluster.CommitOffsets(ctx, t, by, offsets)
