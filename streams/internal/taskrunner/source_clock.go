@@ -1,0 +1,397 @@
+package taskrunner
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/saturate"
+)
+
+// This file has the steps of source_watermark.go that a task takes for each of its partitions.
+
+// minBacklog is the number of unread offsets from which a partition has a large backlog.
+const minBacklog = 1000
+
+// maxWatermark is the highest timestamp that moves a watermark. Operators reject later ones.
+const maxWatermark = moldau.Timestamp(1 << 62)
+
+// sourceClock is the state from which the watermark of a partition of an input topic is derived.
+type sourceClock struct {
+	config    *Config
+	producers []*producerTime
+	current   *producerTime // that the records of the current batch advance; nil until it is known
+	// absentWriters has the times that the partition has reached for the writers of its topic that are not
+	// among producers, by the names of their entries.
+	absentWriters      entries
+	inactiveWriters    entries // see rememberInactiveWriters
+	omitsAbsentWriters bool    // the next commit has no room for them
+	topicHasWriters    bool    // a poll has shown a watermark header in some partition of the topic
+	// unknownWriters counts the upstream applications that the restored commit had no room for, and
+	// that have not written since. The time stays at heldAt while there are any.
+	unknownWriters int
+	heldAt         moldau.Timestamp
+	loggedOmitted  bool // a commit without room for all producers has been reported
+	loggedLongName bool // so has a writer whose name is too long
+	// batchStart is the base offset of the current batch. hasBatchStart is set once the record with
+	// that offset has been read. Compaction may have removed it.
+	batchStart    moldau.Offset
+	hasBatchStart bool
+	hasAppendTime bool // the timestamps of the current batch are the broker's (LogAppendTime)
+
+	alone   bool // the partition is the only one in its group
+	backlog bool // at least minBacklog offsets are unread
+	// mayLackTopics is set while a new topic may match a pattern of the partition's group.
+	mayLackTopics bool
+	// activeAt is the wall-clock time of the last bounded run that found new records.
+	activeAt moldau.Timestamp
+	// runStart is the poll from which this task has taken the end of the bounded run, or nil.
+	runStart            *progressSnapshot
+	hasFollowedRunStart bool
+
+	// The next two are NoTimestamp again when a record is processed.
+
+	// emptySince is the wall-clock time at which the task first skipped a record or began a bounded run.
+	emptySince moldau.Timestamp
+	// advancedTo is the watermark that Config.AdvanceWhenIdle has reached.
+	advancedTo moldau.Timestamp
+}
+
+// markEmpty notes that the partition has had no record to process at the wall-clock time now.
+func (c *sourceClock) markEmpty(now moldau.Timestamp) {
+	if c.emptySince == moldau.NoTimestamp {
+		c.emptySince = now
+	}
+}
+
+// A partition's time is tracked for each of its producers. An upstream application that uses this
+// library sends its watermark, and is tracked under its own name. All other producers share the
+// name ordinaryProducers.
+const ordinaryProducers = ""
+
+// findProducer returns the time of the named producer, or nil.
+func (c *sourceClock) findProducer(name string) *producerTime {
+	at := slices.IndexFunc(c.producers, func(t *producerTime) bool { return t.name == name })
+	if at < 0 {
+		return nil
+	}
+	return c.producers[at]
+}
+
+// producer returns the time of the named producer, and creates it if necessary.
+func (p *inputPartition) producer(name string, now moldau.Timestamp) *producerTime {
+	found := p.clock.findProducer(name)
+	if found == nil {
+		found = &producerTime{
+			name:        name,
+			confirmed:   moldau.NoTimestamp,
+			last:        moldau.NoTimestamp,
+			expected:    moldau.NoTimestamp,
+			unlimited:   moldau.NoTimestamp,
+			confirmedAt: now,
+			lastAt:      now,
+		}
+		if name != ordinaryProducers {
+			delete(p.clock.absentWriters, absentWriterEntry(name))
+		}
+		p.clock.producers = append(p.clock.producers, found)
+	}
+	found.heardAt = now
+	return found
+}
+
+// upstreamProducer is like producer for the output of another application.
+func (p *inputPartition) upstreamProducer(sink upstreamSink, now moldau.Timestamp) *producerTime {
+	if p.clock.unknownWriters > 0 && p.clock.findProducer(sink.String()) == nil {
+		p.clock.unknownWriters--
+	}
+	return p.sinkProducer(sink, now)
+}
+
+// sinkProducer is like upstreamProducer for a sink that is none of the unknown writers.
+func (p *inputPartition) sinkProducer(sink upstreamSink, now moldau.Timestamp) *producerTime {
+	upstream := p.producer(sink.String(), now)
+	if sink.mayChangeTimestampsFor(p.source.Flow) {
+		// An upstream processor or this source may set timestamps behind the upstream watermark.
+		// The records therefore advance the time of the ordinary producers, which is a second
+		// limit.
+		upstream.mayChangeTimestamps = true
+		p.producer(ordinaryProducers, now)
+	}
+	return upstream
+}
+
+// headerlessProducer returns the producer of a batch without a watermark header, or nil if that is
+// unknown. If compaction has removed the first record, and with it any header, the batch counts as
+// ordinary only in a partition whose other batches all were.
+func (p *inputPartition) headerlessProducer(now moldau.Timestamp) *producerTime {
+	if p.clock.hasBatchStart || p.clock.hasOnlyOrdinaryProducers() {
+		return p.producer(ordinaryProducers, now)
+	}
+	return nil
+}
+
+func (c *sourceClock) hasOnlyOrdinaryProducers() bool {
+	return len(c.producers) == 1 && c.producers[0].name == ordinaryProducers
+}
+
+// mayHaveUpstreamWriters is false if only ordinary producers are known to write the topic.
+func (c *sourceClock) mayHaveUpstreamWriters() bool {
+	return !c.hasOnlyOrdinaryProducers() || len(c.absentWriters) > 0 || c.topicHasWriters
+}
+
+// partitionTimes are the times of a partition of an input topic, in ascending order.
+type partitionTimes struct {
+	confirmed moldau.Timestamp // reached by two consecutive records, or by an upstream watermark
+	latest    moldau.Timestamp // with the last record, unless that is a jump
+	jump      moldau.Timestamp // with the last record in any case
+}
+
+// times returns the lowest times among the partition's producers.
+func (p *inputPartition) times() partitionTimes {
+	limit := maxWatermark
+	if len(p.clock.producers) == 0 {
+		limit = moldau.NoTimestamp
+	}
+	if p.clock.unknownWriters > 0 {
+		limit = p.clock.heldAt
+	}
+	lowest := partitionTimes{confirmed: limit, latest: limit, jump: limit}
+	for _, t := range p.clock.producers {
+		lowest.confirmed = min(lowest.confirmed, t.confirmed)
+		lowest.latest = min(lowest.latest, t.latest(p.clock.config))
+		lowest.jump = min(lowest.jump, max(t.confirmed, t.last))
+	}
+	return lowest
+}
+
+// ErrFutureTimestamp is the failure of a record that exceeds Config.MaxTimestampLead.
+var ErrFutureTimestamp = errors.New("the timestamp is too far in the future")
+
+// checkTimestamp returns an error if the decoded record of in must not be processed.
+func (t *Task) checkTimestamp(in *Input) error {
+	if in.Time == moldau.Timestamp(time.Time{}.UnixMilli()) {
+		return errors.New("the timestamp extractor has returned the zero time, so the record may lack its time field")
+	}
+	if in.Time < 0 {
+		// As with Kafka Streams' default extractor, this is an error (ST-3).
+		return fmt.Errorf("the timestamp is negative: %d", in.Time)
+	}
+	lead := t.worker.instance.config.MaxTimestampLead
+	if lead == 0 || in.source.Internal || saturate.Millis(in.Time-t.worker.now) <= lead {
+		return nil
+	}
+	return fmt.Errorf("%w: %s is more than MaxTimestampLead, %v, ahead of this machine's clock",
+		ErrFutureTimestamp, formatTime(in.Time), lead)
+}
+
+// confirmTime is called when the next record of a partition of an input topic has been decoded. Its
+// timestamp may confirm that of the previous record.
+func (t *Task) confirmTime(in *Input) {
+	if in.clock.current == nil {
+		in.clock.current = in.headerlessProducer(t.worker.now)
+	}
+	if in.movesTime() {
+		in.clock.current.confirm(in.ownTime, in.clock.config.maxLead())
+	}
+}
+
+// movesTime reports whether the timestamp of the decoded record counts. The time of an upstream
+// application comes from its watermarks, and not from its records.
+func (in *Input) movesTime() bool {
+	isOrdinary := in.clock.current != nil && in.clock.current.name == ordinaryProducers
+	return isOrdinary && in.ownTime != moldau.NoTimestamp && in.ownTime <= maxWatermark
+}
+
+// advanceSource is called when a record of an input topic is about to be processed.
+func (t *Task) advanceSource(in *Input) {
+	config := &t.worker.instance.config
+	in.clock.emptySince = moldau.NoTimestamp
+	in.clock.advancedTo = moldau.NoTimestamp
+	if in.movesTime() {
+		in.clock.current.advance(in.ownTime, in.watermark, t.worker.now)
+	}
+	if in.clock.mayLackTopics { // only the watermark of the source can wait for such a topic
+		return
+	}
+	mayRunAhead := in.clock.alone || in.clock.backlog || config.ArrivalOrder
+	if in.clock.alone && config.IdleTimeout == 0 { // the input is idle after each record
+		times := in.times()
+		reached := plausibleTime(times.confirmed, times.latest, config.futureThreshold(t.worker.now))
+		in.watermark = max(in.watermark, reached)
+	} else if mayRunAhead && !in.clock.mayHaveUpstreamWriters() {
+		in.watermark = max(in.watermark, in.times().confirmed)
+	}
+}
+
+// followSource raises the watermark of a partition of an input topic to that of its source. caughtUp is
+// the result of caughtUpWith.
+func (t *Task) followSource(p *inputPartition, s, caughtUp *progressSnapshot) {
+	progress, ok := s.partitions[p.queue.TopicPartition]
+	if !ok { // the partition is newer than the snapshot
+		return
+	}
+	// The group may have changed since the task was opened, for example by a new partition.
+	group := s.sourceGroups[p.source.Flow.Group]
+	p.clock.alone = group.partitions == 1
+	p.clock.mayLackTopics = group.mayLackTopics
+	p.watermark = max(p.watermark, s.sourceWatermarks[p.source.Flow].watermark)
+	// The snapshot has found the partition idle, which no longer holds if the task has read on
+	// since.
+	isStillIdle := p.position == progress.offset
+	if group.wallClockAdvance > 0 && isStillIdle {
+		p.clock.advancedTo = s.sourceWatermarks[p.source.Flow].watermark
+	}
+	// A producer is known to be quiet once the task has read all that is readable.
+	isAtRunEnd := s.run != 0 && p.run.number == s.run && p.isAtEnd()
+	if p.position >= progress.LastStable || isAtRunEnd {
+		t.forgetQuietProducers(p, s)
+	}
+	// The watermark that an upstream application has committed holds only after all its earlier
+	// records. An open transaction of another producer may keep some of them beyond the last stable
+	// offset.
+	if caughtUp != nil {
+		t.followUpstreamSinks(p, caughtUp)
+		t.releaseStalledDeadLetterWriters(p, caughtUp)
+		t.advanceAbsentWriters(p, caughtUp)
+	}
+	t.followTopicWriters(p, s)
+}
+
+// The entries in the offset metadata of a partition of an input topic. They hold its
+// partitionTimes, its sourceClock and the times of its producers. Earlier versions also used "x".
+const (
+	confirmedTimeEntry  = partitionEntryPrefix + "c"
+	latestTimeEntry     = partitionEntryPrefix + "l"
+	jumpTimeEntry       = partitionEntryPrefix + "j"  // only if it is after the latest time
+	jumpStartEntry      = partitionEntryPrefix + "js" // the lowest timestamp in a series of unconfirmed jumps
+	jumpRecordsEntry    = partitionEntryPrefix + "jn" // the length of that series
+	activeAtEntry       = partitionEntryPrefix + "a"
+	emptySinceEntry     = partitionEntryPrefix + "q"
+	advancedToEntry     = partitionEntryPrefix + "w"
+	producerEntryPrefix = partitionEntryPrefix + "@" // followed by the producer's name
+	omittedWritersEntry = partitionEntryPrefix + "o" // the number of upstream applications without an entry
+)
+
+// addClockEntries adds the state of p.clock to the entries for a commit.
+func (p *inputPartition) addClockEntries(to entries) {
+	// Only a bounded run has a number.
+	if p.run.number != 0 {
+		to[activeAtEntry] = p.clock.activeAt
+	}
+	to.setIfKnown(emptySinceEntry, p.clock.emptySince)
+	to.setIfKnown(advancedToEntry, p.clock.advancedTo)
+	if omitted := p.clock.omittedWriters(); omitted > 0 || p.clock.omitsAbsentWriters {
+		to[omittedWritersEntry] = moldau.Timestamp(omitted)
+	}
+	if !p.clock.omitsAbsentWriters {
+		maps.Copy(to, p.clock.absentWriters)
+		maps.Copy(to, p.clock.producerDetails())
+	}
+	if p.readsAppendTime() {
+		to[appendTimeEntry] = 0 // only its presence counts
+	}
+	if len(p.clock.producers) == 0 && p.time == moldau.NoTimestamp {
+		return
+	}
+	times := p.times()
+	to[confirmedTimeEntry] = times.confirmed
+	to[latestTimeEntry] = times.latest
+	if times.jump > times.latest {
+		to[jumpTimeEntry] = times.jump
+	}
+	// With only ordinary producers, the times above are theirs. Just their series of unconfirmed
+	// jumps (run) remains to be saved.
+	if p.clock.hasOnlyOrdinaryProducers() {
+		if run := p.clock.producers[0].run; run.records > 0 {
+			to[jumpStartEntry] = run.start
+			to[jumpRecordsEntry] = moldau.Timestamp(run.records)
+		}
+		return
+	}
+	for _, producer := range p.clock.producers {
+		switch {
+		case producer.isOmitted:
+		case producer.writesDeadLetters(): // earlier versions take this for the time of the ordinary producers
+			to[producerEntryPrefix+producer.name] = times.confirmed
+		default:
+			to[producerEntryPrefix+producer.name] = producer.confirmed
+		}
+	}
+}
+
+// restoreClock is the inverse of addClockEntries.
+func (t *Task) restoreClock(p *inputPartition, from entries) {
+	now := t.worker.now
+	p.clock.config = &t.worker.instance.config
+	p.clock.activeAt = from.get(activeAtEntry)
+	p.clock.emptySince = from.get(emptySinceEntry)
+	p.clock.advancedTo = from.get(advancedToEntry)
+	// Only a repartition topic has a Sink.
+	isInputOfGroup := func(f *Flow) bool { return f.Sink == nil && f.Group == p.source.Flow.Group }
+	p.clock.alone = t.worker.instance.countPartitionsOf(isInputOfGroup) == 1
+	_, p.clock.hasAppendTime = from[appendTimeEntry]
+	p.clock.absentWriters = from.selectPrefixes(absentWriterEntryPrefix)
+	p.clock.inactiveWriters = from.selectPrefixes(inactiveWriterPrefix, quietSincePrefix)
+	p.restoreProducers(from, now)
+	times := committedTimes(from, p.time)
+	p.clock.unknownWriters = int(from[omittedWritersEntry])
+	p.clock.heldAt = times.confirmed
+	if len(p.clock.producers) == 0 && times.jump != moldau.NoTimestamp {
+		seenAt := now
+		// The time between bounded runs counts as time in which the producer was silent.
+		if p.clock.config.Bounded && p.clock.activeAt != moldau.NoTimestamp {
+			seenAt = p.clock.activeAt
+		}
+		ordinary := p.producer(ordinaryProducers, now)
+		ordinary.confirmed = times.confirmed
+		// The expected time of the last record is not committed. These two reproduce the committed
+		// times: they are equal unless that record was a jump, which then remains one.
+		ordinary.last = times.jump
+		ordinary.expected = times.latest
+		ordinary.confirmedAt = seenAt
+		ordinary.lastAt = seenAt
+		ordinary.run = jumpRun{start: from.get(jumpStartEntry), records: int64(from[jumpRecordsEntry])}
+	}
+	if s := t.worker.instance.poller.latest.Load(); s != nil {
+		_, p.clock.topicHasWriters = s.writers[p.queue.Topic]
+	}
+}
+
+// restoreProducers creates the producers that have entries of their own.
+func (p *inputPartition) restoreProducers(from entries, now moldau.Timestamp) {
+	for name, at := range from.withPrefix(producerEntryPrefix) {
+		if sink, ok := parseUpstreamSink(name); ok {
+			upstream := p.upstreamProducer(sink, now)
+			upstream.confirmed = at
+			upstream.unlimited = from.get(unlimitedEntry(name))
+		} else if isDeadLetterWriter(name) {
+			p.producer(name, now).confirmed = at
+		} else {
+			p.producer(ordinaryProducers, now).confirmed = at
+		}
+	}
+	for _, producer := range p.clock.producers {
+		heardAt, isCommitted := from[heardAtEntry(producer.name)]
+		if isCommitted && p.clock.config.Bounded {
+			producer.heardAt = min(heardAt, now)
+		}
+	}
+}
+
+// committedTimes returns the committed result of inputPartition.times. Earlier versions and Kafka
+// Streams commit only the partition time.
+func committedTimes(from entries, partitionTime moldau.Timestamp) partitionTimes {
+	if _, ok := from[confirmedTimeEntry]; !ok && partitionTime <= maxWatermark {
+		return partitionTimes{confirmed: partitionTime, latest: partitionTime, jump: partitionTime}
+	}
+	latest := from.get(latestTimeEntry)
+	return partitionTimes{
+		confirmed: from.get(confirmedTimeEntry),
+		latest:    latest,
+		jump:      max(latest, from.get(jumpTimeEntry)),
+	}
+}
