@@ -40,10 +40,14 @@ func (s Stream[K, V]) SortByTime(opts ...SortOption) Stream[K, V] {
 		buffer.sequence = task.CommittedTime(store)
 		dropped := task.DropCounters(n.name)
 		return failOnError(task, n, func(r *Record[K, V]) error {
-			if r.Timestamp < buffer.due.Now() {
+			at := r.Timestamp
+			if err := buffer.process(r); err != nil {
+				return err
+			}
+			if at < buffer.due.Now() {
 				dropped.PartlyLate()
 			}
-			return buffer.process(r)
+			return nil
 		})
 	})
 	return sorted

@@ -78,13 +78,12 @@ func (b *recordBuffer[K, V]) process(r *Record[K, V]) error {
 		return err
 	}
 	due := b.due.Observe(r.Timestamp)
-	// Later records may be due too, if r was the one that has held the watermark back.
-	if err := b.records.emitExpired(min(due, r.Timestamp) + 1); err != nil {
+	if err := b.releaseDue(); err != nil {
 		return err
 	}
 	if r.Timestamp <= due {
 		b.next(r)
-		return b.releaseDue()
+		return nil
 	}
 	key, value, err := b.encode(r)
 	if err != nil {
