@@ -205,3 +205,22 @@ func TestWriterThatLooksUpItsReaderDoesNotStopIt(t *testing.T) {
 	}
 	r.expectCounted(29)
 }
+
+// The replacement starts between two searches, and stops before it has written anything.
+func TestReplacementOfARetiredWriterIsFoundAtOnce(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	blue := r.startWriter("blue")
+	r.startMergingReader()
+	r.feed(blue, 0, 0)
+	r.advance(idleTimeout)
+	green := r.startWriter("green")
+	green.settle()
+	blue.retire()
+	r.cluster.ExpireOffsets("blue")
+	r.putRange("green", 1, 9, "a")
+	r.putRange("other", 0, 9, "c")
+	r.settle()
+	green.settle()
+	r.expectAll(20)
+}

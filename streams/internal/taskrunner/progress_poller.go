@@ -52,6 +52,7 @@ type progressPoller struct {
 	discovery   patternDiscovery
 	search      writerSearch
 	stalls      map[string]writerStall // by topic and writer
+	retired     map[string]bool        // the writers whose groups were deleted, as of the last poll
 	// deniedGroups and deniedInputs have the recent denials, by application and by list of topics.
 	deniedGroups map[string]denial
 	deniedInputs map[string]denial

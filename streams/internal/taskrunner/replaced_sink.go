@@ -70,3 +70,24 @@ func (t *Task) replaceSinks(p *inputPartition, s *progressSnapshot) {
 		}
 	}
 }
+
+// searchForReplacements makes a topic wait for a new search when the group of one of its writers is
+// deleted. The application that replaces it may have started after the last search.
+func (u *upstreamPoll) searchForReplacements(writers map[string]topicWriters) {
+	retired := make(map[string]bool)
+	for topic, ofTopic := range writers {
+		for sink := range ofTopic.sinks {
+			if !u.offsets[sink.application].isEmpty {
+				continue
+			}
+			retired[sink.application] = true
+			if u.latest.Load() == nil || u.retired[sink.application] { // a search has covered the deletion
+				continue
+			}
+			delete(u.search.topics, topic)
+			ofTopic.awaitsSearch = true
+			writers[topic] = ofTopic
+		}
+	}
+	u.retired = retired
+}

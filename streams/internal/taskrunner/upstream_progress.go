@@ -139,6 +139,7 @@ func (pp *progressPoller) fetchUpstreamProgress(ctx context.Context, own []commi
 	poll.fetchOffsets(ctx, slices.Compact(applications))
 	poll.followWriters(ctx, own, true /* isDirect */)
 	poll.addSuccessors(ctx, writers)
+	poll.searchForReplacements(writers)
 	ofSinks := poll.followInactiveSinks(ctx, writers)
 	ofDeadLetters := poll.followDeadLetterWriters(ctx, deadLetterWriters)
 	poll.fetchBacklogs(ctx, slices.Concat(ofSinks, ofDeadLetters))
