@@ -35,7 +35,8 @@ func newFlowGraph(subs [][]*node) *flowGraph {
 	g.describeSinks() // what the watermark of each depends on
 	g.groupSources()  // so that an idle one can follow the watermark of those whose records it meets
 	g.describeCopiesOfDetours()
-	g.describeDisorder()
+	g.describeLookupOrder()
+	g.describePreviews()
 	g.forceEmitEach()
 	return g
 }

@@ -14,9 +14,17 @@ import (
 type lateReads struct {
 	task *taskrunner.Task
 	last lateRead // several reads for one record count once
+	// lookup is set while a stream-table join or a processor reads a table for a record.
+	lookup activeLookup
 	// viewTime is set while a join reads a table that is ahead of it, through a view that hides the
 	// table's later updates and deletions. It is the time of the latest update that the view shows.
 	viewTime Opt[moldau.Timestamp]
+}
+
+// activeLookup is a read of a table. The zero value means that there is none.
+type activeLookup struct {
+	reader *node
+	time   moldau.Timestamp
 }
 
 // lateRead identifies the record for which a store was read.
@@ -33,24 +41,64 @@ func taskLateReads(task *taskrunner.Task) *lateReads {
 	return taskrunner.Once(task, lateReadsKey{}, func() *lateReads { return &lateReads{task: task} })
 }
 
+// beginLookup marks the reads until endLookup as a lookup for a record with the timestamp ts.
+func (l *lateReads) beginLookup(reader *node, ts moldau.Timestamp) {
+	l.lookup = activeLookup{reader: reader, time: ts}
+}
+
+func (l *lateReads) endLookup() { l.lookup.reader = nil }
+
+func (l *lateReads) isLookingUp() bool { return l.lookup.reader != nil && !l.isInTimer() }
+
+// isInTimer is false for the updates that were buffered until a commit or a window's close. They
+// have no input record either, but they result from records, which may have been late.
+func (l *lateReads) isInTimer() bool { return l.task.In == nil && !l.task.EmittingBuffered() }
+
 // count counts a read at readTime that may have missed state of the given operator.
 func (l *lateReads) count(operator string, readTime moldau.Timestamp) {
-	in := l.task.In // nil unless the task is processing an input record
-	// Updates that were buffered until a commit or a window's close have no input record either,
-	// but they result from records, which may have been late.
-	isTimer := in == nil && !l.task.EmittingBuffered()
+	if l.markLate(readTime) {
+		l.task.DropCounters(operator).PartlyLate()
+	}
+}
+
+// countLookupOutOfOrder counts the current lookup, which may have seen a later update.
+func (l *lateReads) countLookupOutOfOrder() {
+	if l.markLate(l.lookup.time) {
+		l.task.DropCounters(l.lookup.reader.name).OutOfOrder()
+	}
+}
+
+// countUpdateOutOfOrder counts the current update of a table, which lookups may have missed.
+func (l *lateReads) countUpdateOutOfOrder(table string) {
+	if l.task.KeepsTimestampOrder() && l.markLate(moldau.NoTimestamp) {
+		l.task.DropCounters(table).OutOfOrder()
+	}
+}
+
+// markLate notes that the current record is late for a read at readTime, or for an update if that is
+// NoTimestamp. It reports whether to count the record.
+func (l *lateReads) markLate(readTime moldau.Timestamp) bool {
 	isExpiryTombstone := taskDeletionTime(l.task).ok // a table is emitting the deletion of an expired row
-	if isTimer || isExpiryTombstone {                // both trail the watermark without any late record
-		return
+	if l.isInTimer() || isExpiryTombstone {          // both trail the watermark without any late record
+		return false
 	}
-	if in != nil {
-		read := lateRead{input: in, offset: in.Offset, readTime: readTime}
-		if read == l.last {
-			return
-		}
-		l.last = read
+	in := l.task.In
+	if in == nil {
+		return true
 	}
-	l.task.DropCounters(operator).PartlyLate()
+	previous := l.last
+	l.last = lateRead{input: in, offset: in.Offset, readTime: readTime}
+	return l.last != previous
+}
+
+// markLookups makes the reads of lookup count as those of reader.
+func markLookups[K, V any](task *taskrunner.Task, reader *node, lookup rowLookup[K, V]) rowLookup[K, V] {
+	late := taskLateReads(task)
+	return func(key K, ts moldau.Timestamp) (Opt[V], error) {
+		late.beginLookup(reader, ts)
+		defer late.endLookup() // a function of a derived table may panic
+		return lookup(key, ts)
+	}
 }
 
 // rowDeletions tells how far a task has deleted the expired rows of a store. The tables that Filter and
@@ -102,8 +150,9 @@ func (d *rowDeletions) countIfLateRead(readTime moldau.Timestamp) {
 }
 
 // A GroupTable, TopN or foreign-key join receives its rows through a repartition topic, so its task
-// does not know how far they have been deleted. If it is looked up, the tombstone of each row that the
-// watermark has deleted therefore has an expiryHeader, whose value is the time of the expiry.
+// does not know how far they have been deleted. If it is looked up, the tombstone of each expired row
+// therefore has an expiryHeader. Its value is the time of the expiry, or 0 if the row's next update
+// has deleted it before the watermark did.
 var expiryHeader = []byte("__exp")
 
 // highestDeletedExpiry returns the highest expiry among the rows whose deletion the task has
@@ -119,6 +168,8 @@ func recordDeletedExpiry(task *taskrunner.Task, store *storeSpec, expiry Opt[mol
 	if expiry.ok {
 		highest := highestDeletedExpiry(task, store)
 		*highest = max(*highest, expiry.value)
+		// Lookups ignore an expired row by themselves, so this update must not be counted.
+		taskLateReads(task).markLate(moldau.NoTimestamp)
 	}
 }
 

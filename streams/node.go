@@ -36,6 +36,7 @@ type node struct {
 	onOpen           []func(*taskrunner.Task) // called before a processor is created
 	lateOutputs      []any                    // for each input, the *lateOutput that gets its late records
 	isTable          bool                     // emits table changes
+	storesRecords    bool                     // added by TableSource or ToTable, without Versioned
 	convertsToStream bool                     // turns table changes into records
 	emitsLateRecords bool                     // added by Late
 	isUserProcessor  bool                     // added by Process or ProcessValues
@@ -72,6 +73,8 @@ type node struct {
 	bufferGrace            moldau.Timestamp  // of that buffer
 	readsVersionedTable    bool              // a join that finds the row as of each record's timestamp
 	restartsAggregates     bool              // an aggregation with a time to live
+	feedsLookedUpStore     bool              // its results reach the store of another table that is looked up
+	indexesStragglers      bool              // a table with a stragglerIndex
 	deletesExpiredRows     bool              // a table that deletes its rows by event time
 
 	// Its part in lookups of rows that have a time to live. A lookup must not find a row that has

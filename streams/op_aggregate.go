@@ -3,6 +3,7 @@ package streams
 import (
 	"fmt"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
@@ -106,15 +107,12 @@ func aggregate[K, V, A any](
 			if row == nil {
 				return
 			}
-			ts := r.Timestamp
 			// The record is so late that the row it belongs to may have expired. It is still
 			// aggregated, and only counted as late.
-			if writer.mayHaveMissedRow(row, ts) {
-				dropped.PartlyLate()
+			if writer.mayHaveMissedRow(row, r.Timestamp) {
+				taskLateReads(task).count(t.out.node.name, moldau.NoTimestamp)
 			}
-			if row.present {
-				ts = max(ts, row.time)
-			}
+			ts := writer.aggregateTime(row, r.Timestamp)
 			writer.set(row, f(r.Key, r.Value, Opt[A]{row.value, row.present}), ts, r.Headers)
 		}
 	})
@@ -151,6 +149,9 @@ type aggregateInput[K, V any] struct {
 // connectInputs attaches the state store to each input node and routes all inputs to the record
 // handler that open creates, once per task.
 func (a aggregatePlan[K, V]) connectInputs(spec *storeSpec, open func(*taskrunner.Task) func(*Record[K, V])) {
+	if spec.timeSuffixSize > 0 {
+		open = withWindowOrderCheck(spec, open)
+	}
 	if len(a.inputs) > 1 {
 		open = oncePerTask(a.node, open) // all inputs share one handler
 	}

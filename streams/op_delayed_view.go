@@ -125,6 +125,7 @@ func (v *delayedView[K, V]) openLookup(task *taskrunner.Task, current rowLookup[
 	// timestamp.
 	late := taskLateReads(task)
 	deletions := taskRowDeletions(task, v.table.store.timeToLive)
+	order := v.table.openOrder(task)
 	return func(key K, ts moldau.Timestamp) (Opt[V], error) {
 		// A read normally counts as late if it is behind the watermark by which the table deletes
 		// rows. This view hides the deletions after visibleTime, the latest update that it shows,
@@ -143,6 +144,7 @@ func (v *delayedView[K, V]) openLookup(task *taskrunner.Task, current rowLookup[
 		if !row.ok { // the row may have been deleted before the pending update
 			deletions.countIfLateRead(ts)
 		}
+		order.checkScan() // the view does not keep the timestamps of rows
 		return row, nil
 	}
 }

@@ -199,10 +199,7 @@ func aggregateTable[K, V, A any](
 				return
 			}
 			agg := Opt[A]{row.value, row.present}
-			ts := r.Timestamp
-			if agg.ok {
-				ts = max(ts, row.time)
-			}
+			ts := writer.aggregateTime(row, r.Timestamp)
 			if r.Value.Old.ok && !agg.ok && !deletesGroups {
 				warnOfMissingGroup(writer.cache.store)
 			}

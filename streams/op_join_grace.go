@@ -23,9 +23,12 @@ func addGraceBuffer[K, V, T any](s Stream[K, V], t Table[K, T], n *node, period 
 		join := openJoin(task)
 		buffer := openBuffer(task, join)
 		// Records are also released before the table's history for their timestamps expires.
-		t.versions.open(task).onExpiry(buffer.records.emitExpired)
+		versions := t.versions.open(task)
+		versions.onExpiry(buffer.records.emitExpired)
 		return failOnError(task, n, func(r *Record[K, V]) error {
-			if r.NullKey || r.NullValue { // it needs no lookup, so it need not wait
+			needsLookup := !r.NullKey && !r.NullValue
+			// The history waits for a stream that lags, but not for the records in the buffer.
+			if !needsLookup || versions.isPastRetention(r.Timestamp) {
 				join(r)
 				return nil
 			}

@@ -43,7 +43,7 @@ func joinTable[K, V, T, R any](
 	// updates after its timestamp.
 	openLookup := offerDelayedLookup(t, n)
 	open := func(task *taskrunner.Task) func(*Record[K, V]) {
-		lookup := openLookup(task)
+		lookup := markLookups(task, n, openLookup(task))
 		next, out := to.out.open(task), new(Record[K, R])
 		dropped := task.DropCounters(n.name)
 		return func(r *Record[K, V]) {

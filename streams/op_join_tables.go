@@ -198,6 +198,10 @@ func addTableJoinSide[K, V, W, O any](
 				t.Fail(name, err)
 				return
 			}
+			// The result gets the later timestamp, which does not show that lookups may have missed r.
+			if n.feedsLookedUpStore && other.ok && r.Timestamp < otherTime {
+				taskLateReads(t).countUpdateOutOfOrder(name)
+			}
 			switch {
 			case other.ok: // the other side has the key, so every change counts
 			case r.Value.New.ok:

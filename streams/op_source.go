@@ -120,6 +120,10 @@ func initSource[K, V any](
 			// During out.open, a downstream store may have registered a function that loads the
 			// rows for a batch of keys. Once returns that function, or nil if there is none.
 			prefetch := taskrunner.Once(t, prefetchKey{n}, func() func([][]byte) error { return nil })
+			var stragglers *stragglerIndex[K, V]
+			if !n.hasInternalTopic {
+				stragglers = taskStragglerIndex[K, V](t, n)
+			}
 			return func(topic string) taskrunner.SourceHandler {
 				in := &sourceDecoder[K, V]{task: t, extractTime: extract, next: next}
 				in.keys, in.values = topicSerdes(topic, n.hasInternalTopic, &in.record.Headers, keys, values)
@@ -128,6 +132,7 @@ func initSource[K, V any](
 					in.keys = restoreLocations(in.keys, func() []byte { return t.In.Locations().Key })
 					in.values = restoreLocations(in.values, func() []byte { return t.In.Locations().Value })
 				}
+				in.stragglers = stragglers
 				in.keyHashes = newKeyHashCheck(t, n, topic)
 				// Prefetching needs equal key bytes in the topic and in the store.
 				if !dependsOnTopic(keys) {
@@ -163,37 +168,46 @@ type sourceDecoder[K, V any] struct {
 	values      serde.Serde[V]
 	next        func(*Record[K, V])
 	prefetch    func([][]byte) error
+	stragglers  *stragglerIndex[K, V] // nil for an internal topic
 	record      Record[K, V]
 }
 
 func (d *sourceDecoder[K, V]) Decode(raw *record.Record) (moldau.Timestamp, error) {
-	r := &d.record
-	r.Timestamp = raw.Timestamp
-	r.Headers = raw.Headers
-	r.NullKey, r.NullValue = raw.Key == nil, raw.Value == nil
-	var err error
-	if r.NullKey {
-		var none K
-		r.Key = none
-	} else if r.Key, err = d.keys.Decode(raw.Key); err != nil {
-		return 0, fmt.Errorf("deserialize key: %w", err)
+	if err := d.deserialize(raw); err != nil {
+		return 0, err
 	}
+	r := &d.record
 	if d.keySchemas != nil && !r.NullKey {
 		d.keySchemas.check(raw.Key)
 	}
 	if d.keyHashes != nil {
 		d.keyHashes.check(raw.Key)
 	}
-	if r.NullValue {
-		var none V
-		r.Value = none
-	} else if r.Value, err = d.values.Decode(raw.Value); err != nil {
-		return 0, fmt.Errorf("deserialize value: %w", err)
-	}
 	if d.extractTime != nil {
 		r.Timestamp = d.extractTime(r, d.task.In)
 	}
 	return r.Timestamp, nil
+}
+
+// deserialize sets d.record.
+func (d *sourceDecoder[K, V]) deserialize(raw *record.Record) (err error) {
+	r := &d.record
+	r.Timestamp = raw.Timestamp
+	r.Headers = raw.Headers
+	r.NullKey, r.NullValue = raw.Key == nil, raw.Value == nil
+	if r.NullKey {
+		var none K
+		r.Key = none
+	} else if r.Key, err = d.keys.Decode(raw.Key); err != nil {
+		return fmt.Errorf("deserialize key: %w", err)
+	}
+	if r.NullValue {
+		var none V
+		r.Value = none
+	} else if r.Value, err = d.values.Decode(raw.Value); err != nil {
+		return fmt.Errorf("deserialize value: %w", err)
+	}
+	return nil
 }
 
 func (d *sourceDecoder[K, V]) Process() { d.next(&d.record) }

@@ -42,6 +42,7 @@ type tableVersions[K, V any] struct {
 type versionReader[K, V any] interface {
 	getAsOf(key K, ts moldau.Timestamp) (version[V], error)
 	onExpiry(f func(until moldau.Timestamp) error)
+	isPastRetention(ts moldau.Timestamp) bool
 }
 
 // addConsumer passes the out-of-order updates to a node that is already a child of the table. It
@@ -104,6 +105,7 @@ func versionedTableFromStream[K, V any](s Stream[K, V], n *node, latest *storeSp
 			if isLatest {
 				writer.set(row, value, r.Timestamp, r.Headers)
 			} else if err == nil {
+				writer.cache.checkUpdateOrder(row, r.Timestamp)
 				*out = Record[K, Change[V]]{Key: r.Key, Timestamp: r.Timestamp, Headers: r.Headers}
 				out.Value.New = value
 				outOfOrder(out)
@@ -158,6 +160,8 @@ func (v *TableView[K, V]) GetAsOf(key K, at time.Time) (_ Version[V], ok bool, e
 	if v.versions == nil {
 		return Version[V]{}, false, errors.New("the table has no history: create it with the option Versioned")
 	}
+	v.beginRead()
+	defer v.late.endLookup()
 	found, err := v.versions.getAsOf(v.copyKey(key), timestamp(at))
 	if found.expired {
 		v.countLateRead(timestamp(at))

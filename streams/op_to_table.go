@@ -45,6 +45,7 @@ func tableFromStream[K, V any](s Stream[K, V], n *node, spec *storeSpec, o *opti
 		return versionedTableFromStream(s, n, spec, o)
 	}
 	t := newTable(s.b, n, s.keys, s.values, spec)
+	n.storesRecords = true
 	t.applyTimeToLive(o)
 	if o.store != "" || o.timeToLive.ok {
 		t.materialize()
@@ -60,6 +61,9 @@ func tableFromStream[K, V any](s Stream[K, V], n *node, spec *storeSpec, o *opti
 		}
 		writer := t.openWriter(task, o)
 		writer.cache.enablePrefetch(task, s.out.node) // loads the rows for a batch of records at once
+		if n.indexesStragglers {
+			writer.cache.enableStragglers(task, s.out.node)
+		}
 		dropped := task.DropCounters(n.name)
 		return func(r *Record[K, V]) {
 			if r.NullKey {

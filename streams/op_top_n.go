@@ -369,6 +369,7 @@ func (r *ranker[G, K, V]) updateTop(
 	if entry == nil { // the task has failed
 		return nil
 	}
+	ts := r.top.aggregateTime(entry, in.Timestamp)
 	if len(entry.value) == r.n {
 		last, err := r.rankKey(prefix, Some(entry.value[r.n-1]))
 		if err != nil {
@@ -387,10 +388,6 @@ func (r *ranker[G, K, V]) updateTop(
 	}
 	if len(top) == 0 && !entry.present {
 		return nil
-	}
-	ts := in.Timestamp
-	if entry.present {
-		ts = max(ts, entry.time)
 	}
 	if r.topExpiry != nil && len(top) > 0 {
 		r.topExpiry.beforeWrite(entry, ts)

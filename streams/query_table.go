@@ -178,9 +178,11 @@ type rowLookup[K, V any] = func(K, moldau.Timestamp) (Opt[V], error)
 func (t Table[K, V]) openRowLookup(task *taskrunner.Task) rowLookup[K, V] {
 	rows := t.openReader(task)
 	readTime := taskReadTime(task) // the task's readers skip the rows that have expired by this time
+	checkWindowOrder := t.openWindowOrderCheck(task)
 	return func(key K, ts moldau.Timestamp) (Opt[V], error) {
 		*readTime = ts
 		found, _, err := rows.get(key, currentValue)
+		checkWindowOrder(key)
 		return found, err
 	}
 }
@@ -199,10 +201,14 @@ func (c *entryCache[K, V]) get(key K, which rowValue) (value Opt[V], ts moldau.T
 	if entry.mayHaveHadOtherRowAt(readTime) {
 		c.deletions.countIfLateRead(readTime)
 	}
-	if c.timeToLive.hasExpired(entry.time, readTime) {
-		return None[V](), entry.time, nil
+	value, ts = Opt[V]{entry.value, entry.present}, entry.time
+	if c.order != nil && c.order.late.isLookingUp() {
+		value, ts = c.lookUpRow(entry)
 	}
-	return Opt[V]{entry.value, entry.present}, entry.time, nil
+	if c.timeToLive.hasExpired(ts, readTime) {
+		return None[V](), ts, nil
+	}
+	return value, ts, nil
 }
 
 func (c *entryCache[K, V]) all(yield func(KeyValue[K, V], error) bool) { c.scan(rawRange{}, yield) }

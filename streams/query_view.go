@@ -26,12 +26,15 @@ type TableView[K, V any] struct {
 	// metrics count the read as late, unless that time is too old for the processor's record
 	// anyway.
 	countLateRead func(at moldau.Timestamp)
-	// refresh runs before each read. For a Table, it sets the time by which rows count as expired.
-	// For a GlobalTable, it evicts the cached rows that have changed.
-	refresh   func()
-	check     func(K) error // nil if the keys of lookups are not checked
-	copyKey   func(K) K
-	copyValue func(V) V
+	// beginRead runs before each read. For a Table, it sets the time of the lookup, which the caller
+	// must end. For a GlobalTable, it evicts the cached rows that have changed.
+	beginRead        func()
+	late             *lateReads
+	order            tableOrder
+	checkWindowOrder func(K)
+	check            func(K) error // nil if the keys of lookups are not checked
+	copyKey          func(K) K
+	copyValue        func(V) V
 }
 
 // Open returns the view for the processor's task, including uncommitted updates. It contains only
@@ -47,12 +50,20 @@ func (t Table[K, V]) Open(c AnyContext) *TableView[K, V] {
 		return nil
 	}
 	readTime := taskReadTime(task) // the task's readers skip the rows that have expired by this time
+	late := taskLateReads(task)
+	beginRead := func() {
+		*readTime = c.readTime()
+		late.beginLookup(processor, *readTime)
+	}
 	v := &TableView[K, V]{
-		reader:    t.openReader(task),
-		refresh:   func() { *readTime = c.readTime() },
-		check:     openLookupCheck[K](task, processor, t.out.node, store.name),
-		copyKey:   copier[K](),
-		copyValue: copier[V](),
+		reader:           t.openReader(task),
+		beginRead:        beginRead,
+		late:             late,
+		order:            t.openOrder(task),
+		checkWindowOrder: t.openWindowOrderCheck(task),
+		check:            openLookupCheck[K](task, processor, t.out.node, store.name),
+		copyKey:          copier[K](),
+		copyValue:        copier[V](),
 	}
 	if t.versions != nil {
 		v.versions = t.versions.open(task)
@@ -66,10 +77,12 @@ func (t GlobalTable[K, V]) Open(c AnyContext) *TableView[K, V] {
 	task, _ := c.taskAndNode()
 	cache := t.open(task)
 	return &TableView[K, V]{
-		reader:    &cache.entryCache,
-		refresh:   cache.invalidateChanged,
-		copyKey:   copier[K](),
-		copyValue: copier[V](),
+		reader:           &cache.entryCache,
+		beginRead:        cache.invalidateChanged,
+		late:             taskLateReads(task),
+		checkWindowOrder: func(K) {},
+		copyKey:          copier[K](),
+		copyValue:        copier[V](),
 	}
 }
 
@@ -82,8 +95,10 @@ func (t GlobalTable[K, V]) connectTo(*Builder, *node) {} // every task can alrea
 
 // Get returns the value of key. ok is false if the key is absent.
 func (v *TableView[K, V]) Get(key K) (value V, ok bool, err error) {
-	v.refresh()
+	v.beginRead()
+	defer v.late.endLookup()
 	found, _, err := v.reader.get(v.copyKey(key), currentValue)
+	v.checkWindowOrder(key)
 	if err == nil && !found.ok {
 		err = v.checkAbsent(key)
 	}
@@ -116,13 +131,27 @@ func (v *TableView[K, V]) Prefix(prefix K, opts ...ScanOption) iter.Seq2[KeyValu
 func (v *TableView[K, V]) scan(keys keyRange[K]) iter.Seq2[KeyValue[K, V], error] {
 	// The caller receives copies of the rows.
 	return isolateRows(func(yield func(KeyValue[K, V], error) bool) {
-		v.refresh()
+		v.beginScan()
+		defer v.endScan()
 		if keys.hasBounds() || keys.reverse {
 			scanReaderRange(v.reader, keys, yield)
 		} else {
 			v.reader.all(yield)
 		}
 	})
+}
+
+// beginScan ends the lookup at once, because the processor may forward records during the scan.
+func (v *TableView[K, V]) beginScan() {
+	v.beginRead()
+	v.late.endLookup()
+}
+
+// endScan checks the order of the scan and the table's updates.
+func (v *TableView[K, V]) endScan() {
+	v.beginRead()
+	v.order.checkScan()
+	v.late.endLookup()
 }
 
 // FetchWindows iterates over the windows of key that start in [from, to], or its sessions that
@@ -133,7 +162,8 @@ func FetchWindows[K, V any](
 	v *TableView[Windowed[K], V], key K, from, to time.Time, opts ...ScanOption,
 ) iter.Seq2[KeyValue[Windowed[K], V], error] {
 	rows := isolateRows(func(yield func(KeyValue[Windowed[K], V], error) bool) {
-		v.refresh()
+		v.beginScan()
+		defer v.endScan()
 		windowed := v.copyKey(Windowed[K]{Key: key})
 		isAbsent := true
 		yieldFound := func(row KeyValue[Windowed[K], V], err error) bool {

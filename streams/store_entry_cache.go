@@ -29,6 +29,9 @@ type entryCache[K, V any] struct {
 	readTime   *moldau.Timestamp // reads skip what has expired by this time; nil without a time to live
 	deletions  *rowDeletions     // how far expired rows are deleted; nil without a time to live
 
+	order      *lookupOrder          // nil unless lookups read the store
+	stragglers *stragglerIndex[K, V] // nil unless they also read unprocessed updates
+
 	keySuffix []byte // appended to each store key if the cache belongs to a window
 	complete  bool   // the store has no entries besides the cached ones
 
@@ -56,10 +59,11 @@ type cacheEntry[K, V any] struct {
 	key        K
 	value      V
 	time       moldau.Timestamp
-	slot       int32 // index in entryCache.slots
-	size       int32 // contribution to entryCache.size; 0 for an unused slot
-	present    bool  // the key has a value
-	stored     bool  // the underlying store has the key
+	lookedUpAt moldau.Timestamp // no lookup of the key has had a higher timestamp; see lookupOrder
+	slot       int32            // index in entryCache.slots
+	size       int32            // contribution to entryCache.size; 0 for an unused slot
+	present    bool             // the key has a value
+	stored     bool             // the underlying store has the key
 	dirty      bool
 	referenced bool // it was used since eviction last examined it
 }
@@ -78,6 +82,7 @@ func openEntryCache[K, V any](
 ) *entryCache[K, V] {
 	return taskrunner.Once(task, s, func() *entryCache[K, V] {
 		cache := newEntryCache(task.Store(s.name), keys, values, s.sendOldValues)
+		cache.order = taskLookupOrder(task, s)
 		if s.timeToLive.length > 0 {
 			cache.timeToLive = s.timeToLive
 			// All caches of the task share this time. Before it reads, a join or a processor sets
@@ -281,6 +286,9 @@ func (c *entryCache[K, V]) add(entry cacheEntry[K, V]) *cacheEntry[K, V] {
 		entry.slot = int32(len(c.slots))
 		c.slots = append(c.slots, entry)
 	}
+	if c.order != nil {
+		entry.lookedUpAt = c.order.evictedLookup
+	}
 	entry.keyPrefix = slotindex.PrefixOf(entry.rawKey)
 	c.index.Add(entry.rawKey, entry.slot)
 	c.slots[entry.slot] = entry
@@ -328,6 +336,9 @@ func (c *entryCache[K, V]) evict(entry *cacheEntry[K, V]) {
 }
 
 func (c *entryCache[K, V]) freeSlot(entry *cacheEntry[K, V]) {
+	if c.order != nil {
+		c.order.raise(&c.order.evictedLookup, entry.lookedUpAt)
+	}
 	c.index.Remove(entry.rawKey, entry.slot)
 	delete(c.oldValues, entry.slot)
 	c.size -= int(entry.size)
@@ -346,6 +357,7 @@ func (c *entryCache[K, V]) replace(key K, value Opt[V], ts moldau.Timestamp) (pr
 	if value.ok {
 		value.value = c.copyValue(value.value)
 	}
+	c.checkUpdateOrder(entry, ts)
 	c.markDirty(entry)
 	entry.value = value.value
 	entry.present = value.ok
@@ -428,6 +440,9 @@ func (c *entryCache[K, V]) Save() error {
 		entry := &c.slots[slot]
 		c.key = append(append(c.key[:0], entry.rawKey...), c.keySuffix...)
 		if !entry.present {
+			if c.order != nil {
+				c.order.raise(c.order.highestDeletion, entry.time)
+			}
 			if entry.stored { // otherwise the changelog needs no tombstone
 				c.store.Delete(c.key, entry.time)
 			}

@@ -225,6 +225,12 @@ func (c *versionCache[K, V]) onExpiry(f func(until moldau.Timestamp) error) {
 	c.beforeExpiry = append(c.beforeExpiry, f)
 }
 
+// isPastRetention reports whether the versions at ts can no longer change, and are kept only until
+// the input of their readers has passed them.
+func (c *versionCache[K, V]) isPastRetention(ts moldau.Timestamp) bool {
+	return ts < c.history.closeTime.Now()
+}
+
 // admit advances the store's time for a version at ts, and reports whether ts is within retention.
 func (c *versionCache[K, V]) admit(ts moldau.Timestamp) (bool, error) {
 	if ts < 0 {
@@ -298,9 +304,13 @@ func (c *versionCache[K, V]) addSpan(ks *keySpans[string, Opt[any]], start, end 
 // getAsOf returns the version of key that is valid at ts.
 func (c *versionCache[K, V]) getAsOf(key K, ts moldau.Timestamp) (v version[V], err error) {
 	row, err := c.latest.find(key)
-	switch {
-	case err != nil:
+	if err != nil {
 		return v, err
+	}
+	if order := c.latest.order; order != nil && order.late.isLookingUp() {
+		order.recordLookup(&row.lookedUpAt, min(ts, order.late.lookup.time))
+	}
+	switch {
 	case row.present && row.time <= ts:
 		return version[V]{value: Some(row.value), start: row.time, end: latestEnd}, nil
 	case ts < c.history.closeTime.Retained():

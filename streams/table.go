@@ -43,6 +43,7 @@ type storeSpec struct {
 	emitEach            bool                                // its table emits each update at once, not at the commit
 	timeSuffixSize      int                                 // bytes of window bounds at the end of each key
 	hasReaders          bool                                // joins or processors read it, which extends retention
+	lookedUpTable       *node                               // its table, if that needs a lookupOrder
 	openFor             moldau.Timestamp                    // how long a window is open; 0 means forever
 	retention           moldau.Timestamp                    // total window retention; 0 if not set
 	auxiliaryOf         *node                               // its writer if it is auxiliary (see newAuxiliaryStore)
@@ -320,6 +321,7 @@ func (w *tableWriter[K, V]) set(entry *cacheEntry[K, V], value Opt[V], ts moldau
 	if expires {
 		w.expiry.beforeWrite(entry, ts) // schedules the row's removal
 	}
+	w.cache.checkUpdateOrder(entry, ts)
 	w.cache.markDirty(entry)
 	entry.value = value.value
 	entry.present = value.ok

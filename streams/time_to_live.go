@@ -141,6 +141,9 @@ func (w *tableWriter[K, V]) beginUpdateAt(key K, ts moldau.Timestamp) *cacheEntr
 	if entry == nil || !entry.present || !w.expiry.ttl.hasExpired(entry.time, ts) {
 		return entry
 	}
+	if w.node.restartsAggregates && w.cache.order != nil { // an earlier record could have kept the row alive
+		w.cache.order.recordLookup(&entry.lookedUpAt, ts)
+	}
 	w.expireBy(entry, ts)
 	return w.beginUpdate(key)
 }

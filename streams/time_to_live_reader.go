@@ -51,8 +51,8 @@ func (t Table[K, V]) openEffectiveTime(task *taskrunner.Task) func(*Record[K, Ch
 
 // withTombstonesAtDeletion returns a handler that passes each change of t to next with its
 // effective time as the timestamp. Behind a repartition topic, the timestamp decides the order of
-// changes and lookups. If the watermark has deleted a row, its tombstone also gets a header with
-// the expiry, by which the receiving task recognizes late reads.
+// changes and lookups. The tombstone of an expired row also gets an expiryHeader, by which
+// the receiving task recognizes late reads.
 func withTombstonesAtDeletion[K, V any](
 	t Table[K, V], task *taskrunner.Task, next func(*Record[K, Change[V]]),
 ) func(*Record[K, Change[V]]) {
@@ -64,8 +64,12 @@ func withTombstonesAtDeletion[K, V any](
 		*out = *r
 		out.Timestamp = effectiveTime(r)
 		isExpiryTombstone := deletionTime.ok && !r.Value.New.ok // its timestamp is the expiry
-		if isExpiryTombstone && deletions.hasWatermarkPassed(r.Timestamp) {
-			out.Headers = appendTimeHeader(slices.Clip(r.Headers), expiryHeader, r.Timestamp)
+		if isExpiryTombstone {
+			var expiry moldau.Timestamp
+			if deletions.hasWatermarkPassed(r.Timestamp) {
+				expiry = r.Timestamp
+			}
+			out.Headers = appendTimeHeader(slices.Clip(r.Headers), expiryHeader, expiry)
 		}
 		next(out)
 	}

@@ -13,7 +13,7 @@ import (
 //
 // f is not called for a tombstone, which gets the highest timestamp that precedes it in its
 // partition, or the Unix epoch if there is none. A tombstone never advances event time, and does not
-// confirm the timestamp of an outlier.
+// confirm the timestamp of an outlier. f may be called twice for the update of a table.
 func (s Stream[K, V]) WithTimestampExtractor(f func(K, V) time.Time) Stream[K, V] {
 	extractFromValues(f).install(s.b, s.out.node)
 	return s
@@ -23,8 +23,8 @@ func (s Stream[K, V]) WithTimestampExtractor(f func(K, V) time.Time) Stream[K, V
 // tombstones included, with its headers and its timestamp in the topic. partitionTime is the highest
 // timestamp that precedes the record in its partition, or the Unix epoch (ST-3).
 //
-// f must be pure, because it may be called twice for a record. A result that is derived from
-// partitionTime must not confirm an outlier. If the two are within a second and not yet confirmed,
+// f must be pure, because it may be called several times for a record. A result that is derived
+// from partitionTime must not confirm an outlier. If the two are within a second and not yet confirmed,
 // as for the second record of a burst, f is therefore called again with an earlier partitionTime.
 // That second result affects only the watermark, and a panic in that call is ignored.
 func (s Stream[K, V]) WithRecordTimestampExtractor(

@@ -23,8 +23,8 @@ func (r textRun) runToEnd(b *streams.Builder) string {
 // expectDisorder checks that disorder was reported with the given remedy, or not at all if that is empty.
 func (r textRun) expectDisorder(log, remedy string) {
 	r.t.Helper()
-	isCounted := r.instances[0].metricSum("out_of_order_records_total") > 0
-	isLogged := strings.Contains(log, "input is not in timestamp order") && strings.Contains(log, remedy)
+	isCounted := r.countOutOfOrder() > 0
+	isLogged := strings.Contains(log, "records are out of order") && strings.Contains(log, remedy)
 	want := remedy != ""
 	if isCounted != want || isLogged != want {
 		r.t.Errorf("the disorder is counted: %t, and logged: %t, want %t:\n%s", isCounted, isLogged, want, log)
@@ -123,9 +123,9 @@ func TestLookupInADisorderedTable(t *testing.T) {
 				for m := range rows {
 					r.put("other", 0, minute(m).Add(time.Second), wordAt(m))
 				}
-				b, remedy := versionedLookup(waits)
-				r.expectDisorder(r.runToEnd(b), remedy)
-				if joined := len(r.read("out")); waits && joined != rows {
+				b, _ := versionedLookup(waits)
+				r.expectDisorder(r.runToEnd(b), "")
+				if joined := len(r.read("out")); joined != rows {
 					t.Errorf("joined %d of %d records", joined, rows)
 				}
 			}

@@ -240,7 +240,9 @@ func (g *generator) operator(depth int, mayDelay bool) *generatedStream {
 	case n == 0:
 		a, b := g.stream(depth-1, mayDelay), g.stream(depth-1, mayDelay)
 		return g.rekey(derive(a.Merge(b.Stream), slices.Concat(a.want, b.want), "merge", a, b))
-	case n <= 3 && g.isOrdered():
+	case n <= 7 && g.versioned && mayDelay:
+		return g.versionedLookup(depth - 1)
+	case (n <= 3 && g.isOrdered()) || (n <= 7 && g.lookups):
 		return g.lookup(depth - 1)
 	case n <= 6 || !mayDelay:
 		return g.join(depth-1, mayDelay)
@@ -284,18 +286,19 @@ func (g *generator) join(depth int, mayDelay bool) *generatedStream {
 }
 
 // lookup returns a stream-table join. The order of equal timestamps is specified only for a table
-// that shares no input with the stream, so otherwise one gets the odd and the other the even ones.
+// that shares no input with the stream and does not lag, so otherwise one gets the odd and the other
+// the even ones.
 func (g *generator) lookup(depth int) *generatedStream {
 	s, reused := g.stream(depth, false), uint(1)<<len(g.sources)-1
 	var origins uint
 	t := g.lookedUpTable(depth, func(in *generatedStream) *generatedStream {
 		origins |= in.origins
-		if in.origins&reused == 0 {
+		if in.origins&reused == 0 && !g.lookups {
 			return in
 		}
 		return filterStream(in, func(v int64) bool { return timeOf(v)%2 == 0 })
 	})
-	if origins&reused != 0 {
+	if origins&reused != 0 || g.lookups {
 		s = filterStream(s, func(v int64) bool { return timeOf(v)%2 == 1 })
 	}
 	var to *generatedStream
@@ -314,6 +317,17 @@ func (g *generator) lookup(depth int) *generatedStream {
 		to = derive(streams.JoinTable(s.Stream, t.Table, pair), batchLookup(s.want, t.updates, false),
 			"joinSameTable", s)
 	}
+	return to
+}
+
+// versionedLookup returns a stream-table join that waits for the watermark, and so needs no order.
+func (g *generator) versionedLookup(depth int) *generatedStream {
+	s := withParity(g.stream(depth, true), 1)
+	updates := withParity(g.stream(0, false), 0)
+	t := updates.ToTable(streams.Versioned(g.duration(g.disorder + g.Int64N(30))))
+	joined := streams.LeftJoinTable(s.Stream, t, pairWithOptional, streams.Grace(g.duration(g.disorder)))
+	to := derive(joined, batchLookup(s.want, sortByTime(updates.want), true), "versionedLookup", s, updates)
+	to.delayed = true
 	return to
 }
 

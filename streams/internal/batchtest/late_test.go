@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/moldau/moldau/internal/proto/record"
@@ -83,9 +84,10 @@ func (r *scenarioRun) check(read func(topic string) []record.Record) error {
 			return fmt.Errorf("%w: %d are counted, and %d are in the late stream",
 				errWrongLateCount, counted, len(late))
 		}
-	case r.late == oneLate && counted > 0:
+	case (r.late == oneLate || r.lookups) && counted > 0:
 		r.lateRecords = counted
 		return nil
+	case r.loops && r.jitter && counted == r.countOutOfOrder(): // markRepetitions must be right all the same
 	case counted > 0:
 		return fmt.Errorf("%w: %d are counted, want none", errWrongLateCount, counted)
 	}
@@ -101,6 +103,20 @@ func (r *generatedRun) metricTotal(name string) int {
 		}
 	}
 	return int(total)
+}
+
+// countOutOfOrder returns the number of late records with that cause.
+func (r *generatedRun) countOutOfOrder() (total int) {
+	for _, i := range r.instances {
+		for _, runner := range i.runners {
+			for _, m := range runner.Metrics() {
+				if strings.Contains(fmt.Sprint(m.Labels), "out_of_order") {
+					total += int(m.Value)
+				}
+			}
+		}
+	}
+	return total
 }
 
 // TestLateCheckCanFail hides the first record of the late stream, and that of the results.

@@ -127,6 +127,9 @@ func runGenerated(t *testing.T, seed uint64, s scenario, changePlan func(*taskru
 		r.settle()
 		err = g.compare(false, r.read)
 	}
+	if counted := r.countOutOfOrder(); counted > 0 && g.isOrdered() {
+		err = errors.Join(err, fmt.Errorf("%w: %d are out of order, want none", errWrongLateCount, counted))
+	}
 	for _, i := range r.instances {
 		if !bounded {
 			i.config.Bounded = true

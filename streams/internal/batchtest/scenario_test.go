@@ -20,8 +20,8 @@ var (
 	wideSeeds     = flag.Uint64("wide-topologies", 1, "number of generated topologies with 1,000 partitions")
 )
 
-// scenario describes how the input of a generated topology is imperfect. Unless late is set, the
-// output must equal the batch answer, and no record may be counted as late.
+// scenario describes how the input of a generated topology is imperfect. Unless late or lookups is
+// set, the output must equal the batch answer, and no record may be counted as late.
 type scenario struct {
 	lagging      bool  // the producers of the partitions are behind each other
 	skewed       bool  // the clocks of two producers differ by the grace period, and one partition has most records
@@ -36,6 +36,8 @@ type scenario struct {
 	hangs        bool // instances hang during transactions; it needs arrivalOrder
 	loops        bool // many operators have a repartition topic that leads back to their task
 	jitter       bool // the records are out of order within the grace period
+	lookups      bool // tables are looked up despite disorder; a wrong result must be counted as late
+	versioned    bool // versioned tables are looked up with a grace period
 	late         lateness
 }
 
@@ -88,6 +90,13 @@ func TestImperfectInput(t *testing.T) {
 		"loops":            {loops: true, lagging: true, outliers: 1},
 		"unordered loops":  {loops: true, arrivalOrder: true, lagging: true},
 		"jittered loops":   {loops: true, jitter: true, lagging: true, outliers: 1},
+		"lagging lookups":  {lookups: true, lagging: true},
+		"jittered lookups": {lookups: true, jitter: true},
+		"outlier lookups":  {lookups: true, outliers: 1},
+		"chained lookups":  {lookups: true, chained: true},
+		"one late lookup":  {lookups: true, late: oneLate},
+		"lagging versions": {versioned: true, lagging: true, outliers: 1},
+		"chained versions": {versioned: true, chained: true, jitter: true},
 		"one late":         {late: oneLate, partitions: 1},
 		"late and lagging": {late: someLate, lagging: true, outages: true},
 		"late outliers":    {late: someLate, outliers: 3, partitions: 1},

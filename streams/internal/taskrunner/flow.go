@@ -33,12 +33,10 @@ type Flow struct {
 	// Ordered is set if a downstream result depends on the order of the records. Otherwise they
 	// neither wait nor are waited for.
 	Ordered bool
-	// DisorderEffect is set if results in the task differ from those of a batch job unless the records
-	// are in timestamp order. It names an operator and the remedy.
-	DisorderEffect error
-	// OrderedWith has the sources whose later records must not precede its own for those results. It may
-	// include the source itself.
-	OrderedWith []*Flow
+	// PreviewedFor is set for the input topic of a table. It has the sources whose records look that
+	// up, and for which the task therefore searches the topic for Stragglers; see preview.go.
+	PreviewedFor []*Flow
+	Stragglers   StragglerPolicy
 	// Feeders is set for a repartition topic. It has the sources of the upstream tasks whose
 	// records are written directly to that topic.
 	Feeders []*Flow

@@ -25,7 +25,6 @@ type inputPartition struct {
 	purged            moldau.Offset       // records below this offset have been deleted
 	time              moldau.Timestamp    // partition time: the highest timestamp processed (ST-4)
 	recent            [2]moldau.Timestamp // the timestamps of the last two records
-	disorder          *disorderCounter    // nil unless results depend on the order of those timestamps
 	committedProgress inputProgress       // what the last commit told other tasks
 	topologyVersion   topologyVersion     // committed with the position, for downstream applications
 	dependentSinks    moldau.Timestamp    // a metadata value with a bit for each output that depends on it
@@ -45,6 +44,9 @@ type inputPartition struct {
 	lanes []*Input
 	split *splitter // nil unless the partition is split into lanes
 	grant grant     // caches which records need not wait for other inputs
+
+	preview *preview   // nil unless the partition updates a table that is looked up
+	tables  []*preview // of the tables that its own records look up
 
 	// A detour is a topic through which the task sends records to itself. fedDetours are those
 	// through which it sends the records of this partition. copiedDetours are those whose records
@@ -199,6 +201,9 @@ func (in *Input) readRecord() (bool, error) {
 			return false, nil
 		}
 		in.next, in.epoch = from.Offset, from.Epoch
+		if in.preview != nil {
+			in.preview.takeBatch(b)
+		}
 		// The partition's event time is tracked per producer. An upstream application names itself
 		// in a header of the batch's first record, which compaction may have removed.
 		in.clock.current = nil
@@ -235,6 +240,9 @@ func (in *Input) advance() {
 	in.next = in.Offset + 1
 	if in.split == nil {
 		in.position = in.next
+	}
+	if in.preview != nil {
+		in.preview.removeProcessed()
 	}
 }
 

@@ -131,10 +131,10 @@ type Instance struct {
 	// These are safe for concurrent use.
 	stuck     []atomic.Pointer[Task] // by worker, the task whose user code does not return
 	lostTasks sync.Map               // the set of TaskIDs whose changelogs have lost records
-	// splitPartitions counts the open repartition partitions whose records are buffered per
-	// upstream task, to merge them by timestamp. They share a memory limit.
-	splitPartitions atomic.Int64
-	areTopicsReady  atomic.Bool // all topics exist with known partition counts, which queries need
+	// bufferedPartitions counts the open partitions that have lanes or a preview. They share a memory
+	// limit.
+	bufferedPartitions atomic.Int64
+	areTopicsReady     atomic.Bool // all topics exist with known partition counts, which queries need
 	// outputGrowths counts the times that an input or output topic has gained partitions, or that a
 	// pattern has gained or lost a topic.
 	outputGrowths atomic.Int64

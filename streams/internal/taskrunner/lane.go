@@ -356,7 +356,7 @@ func (t *Task) appendRun(in *Input, run recordRun, b queuedBatch, batchBytes int
 	}
 	run.bytes = runOverhead
 	if in.lastBatch != b.BaseOffset() {
-		limit := t.worker.instance.perSplitPartition()
+		limit := t.worker.instance.perBufferedPartition()
 		// A lane is full if the partition is above its limit and the lane has more than its share.
 		if in.split.bytes > limit && in.bytes > limit/len(in.lanes) && !in.isEmpty() {
 			in.stopAt(run)

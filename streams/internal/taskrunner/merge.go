@@ -164,6 +164,11 @@ func (t *Task) startRound() error {
 		}
 	}
 	t.merge.unpark()
+	for _, p := range t.inputs {
+		if p.preview != nil { // more records may have been fetched
+			p.preview.isCurrent = false
+		}
+	}
 	arrivalOrder := t.worker.instance.config.ArrivalOrder
 	// A source is not Ordered if no result depends on the order of its records.
 	mayHaveNoWaiter := func(f *Flow) bool { return f.Lagging || !f.Ordered || arrivalOrder }
@@ -240,7 +245,20 @@ func (m *merge) removeRoot() {
 
 func (m *merge) push(in *Input) {
 	m.heads = append(m.heads, in)
-	for i := len(m.heads) - 1; i > 0 && in.key.less(m.heads[(i-1)/2].key); i = (i - 1) / 2 {
+	m.siftUp(len(m.heads) - 1)
+}
+
+// moveToFront makes the record of in, which must be in the heap, precede all others.
+func (m *merge) moveToFront(in *Input) {
+	in.key = m.heads[0].key
+	in.key.order--
+	m.siftUp(slices.Index(m.heads, in))
+}
+
+// siftUp restores the heap order after the key at position i was lowered.
+func (m *merge) siftUp(i int) {
+	in := m.heads[i]
+	for ; i > 0 && in.key.less(m.heads[(i-1)/2].key); i = (i - 1) / 2 {
 		m.heads[i], m.heads[(i-1)/2] = m.heads[(i-1)/2], in
 	}
 }

@@ -180,7 +180,7 @@ func (t *Task) chooseMetadataEntries() (err error) {
 	if err != nil {
 		return err
 	}
-	var required, ofProcessors, ofIncompleteStores, settings, unused []string
+	var required, ofProcessors, ofIncompleteStores, settings, optionalTimes, unused []string
 	for _, name := range slices.Sorted(maps.Keys(t.metadata)) {
 		switch {
 		case slices.Contains(t.budget.names, name): // it already has room, even if it is not used yet
@@ -193,6 +193,8 @@ func (t *Task) chooseMetadataEntries() (err error) {
 			ofIncompleteStores = append(ofIncompleteStores, name)
 		case strings.HasPrefix(name, settingEntryPrefix):
 			settings = append(settings, name)
+		case strings.HasPrefix(name, optionalTimeEntryPrefix):
+			optionalTimes = append(optionalTimes, name)
 		default:
 			required = append(required, name)
 		}
@@ -237,7 +239,7 @@ func (t *Task) chooseMetadataEntries() (err error) {
 	t.fitCommitEntry()
 	t.addOutputEntries()
 	t.fitWatermarkEntries()
-	for _, name := range unused {
+	for _, name := range slices.Concat(optionalTimes, unused) {
 		if !t.budget.reserveOptional(name) {
 			delete(t.metadata, name)
 		}

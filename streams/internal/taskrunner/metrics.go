@@ -96,10 +96,6 @@ func (s *stats) collect(all *metrics) {
 		all.counter("produced_records_total",
 			"Records that were produced to a topic, changelogs included.", s.mu.written[topic], "topic", topic)
 	}
-	const outOfOrder = "Input records that were processed after later ones, where results depend on the order."
-	for _, topic := range slices.Sorted(maps.Keys(s.mu.disorder)) {
-		all.counter("out_of_order_records_total", outOfOrder, &s.mu.disorder[topic].records, "topic", topic)
-	}
 	const dropped = "Records dropped by an operator, by reason."
 	for _, operator := range slices.Sorted(maps.Keys(s.mu.drops)) {
 		drops := s.mu.drops[operator]
@@ -119,6 +115,7 @@ func (s *stats) collect(all *metrics) {
 		drops := s.mu.drops[operator]
 		// A jump is a large step of the watermark that has passed over the record's timestamp.
 		all.counter("late_records_total", late, &drops.lateAfterJump, "operator", operator, "cause", "watermark_jump")
+		all.counter("late_records_total", late, &drops.lateOutOfOrder, "operator", operator, "cause", "out_of_order")
 		all.counter("late_records_total", late, &drops.lateOtherwise, "operator", operator, "cause", "other")
 	}
 }

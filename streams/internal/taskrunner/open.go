@@ -49,9 +49,9 @@ func (w *Worker) openTask(t *Task) error {
 			in := &inputPartition{source: source, newHandler: newHandlers[i], queue: newQueue(p, t.ID)}
 			t.inputs = append(t.inputs, in)
 			t.seek(in, t.bounds[p])
-			t.watchDisorder(in)
 		}
 	}
+	t.openPreviews()      // lets lookups find the updates that are out of order
 	t.connectDetours()    // keeps other inputs from overtaking the records in those topics
 	t.connectWatermarks() // tells each clock and sink which inputs determine its watermark
 	// Brokers limit the size of the offset metadata. This fails if the required entries exceed it.
@@ -78,8 +78,8 @@ func (t *Task) close() error {
 		s.Close()
 	}
 	for _, in := range t.inputs {
-		if in.split != nil {
-			t.worker.instance.splitPartitions.Add(-1)
+		if in.split != nil || in.preview != nil {
+			t.worker.instance.bufferedPartitions.Add(-1)
 		}
 		t.worker.instance.fetcher.remove(in.queue)
 	}
@@ -181,10 +181,10 @@ func (t *Task) openLanes(p *inputPartition) {
 	// records have been sorted into lanes. At the start, there is no difference.
 	if n > 1 {
 		p.split = &splitter{offset: p.position, scanned: p.position}
-		i.splitPartitions.Add(1)
+		i.bufferedPartitions.Add(1)
 	}
 	if p.split != nil && i.config.readsPastOpenTransactions() {
-		p.queue.mu.lookAhead = newLookAhead(i.config.overdueAfter(), i.perSplitPartition)
+		p.queue.mu.lookAhead = newLookAhead(i.config.overdueAfter(), i.perBufferedPartition)
 	}
 	t.addLanes(p, n)
 	for lane, ahead := range distances {

@@ -128,30 +128,44 @@ func (w *outputWriter) withHeader(r *record.Record) *record.Record {
 	return w.headers.tag(r, watermarkHeaderKey)
 }
 
-// stripWatermarkHeader removes the watermark header from the current record of an input topic, and
-// records that the upstream application has reached that watermark. The rest of the batch normally
-// counts as that application's.
-func (t *Task) stripWatermarkHeader(in *Input) {
+// watermarkHeader is the content of a watermark header.
+type watermarkHeader struct {
+	writer    string
+	watermark moldau.Timestamp
+	limit     moldau.Timestamp
+}
+
+// cutWatermarkHeader removes the watermark header from the current record, and returns it if it is valid.
+func (in *Input) cutWatermarkHeader() (watermarkHeader, bool) {
 	value, ok := lastHeader(in.raw.Headers, watermarkHeaderKey)
 	if !ok {
-		return
+		return watermarkHeader{}, false
 	}
 	in.raw.Headers = in.raw.Headers[:len(in.raw.Headers)-1]
 	parts := strings.SplitN(string(value), " ", 3)
 	if len(parts) != 3 || parts[1] != topicHash(in.Topic) {
-		return
+		return watermarkHeader{}, false
 	}
 	watermark, err := strconv.ParseInt(parts[0], 10, 64)
-	if err != nil {
+	writer, limit := cutLimit(parts[2])
+	return watermarkHeader{writer: writer, watermark: moldau.Timestamp(watermark), limit: limit}, err == nil
+}
+
+// stripWatermarkHeader removes the watermark header from the current record of an input topic, and
+// records that the upstream application has reached that watermark. The rest of the batch normally
+// counts as that application's.
+func (t *Task) stripWatermarkHeader(in *Input) {
+	header, ok := in.cutWatermarkHeader()
+	if !ok {
 		return
 	}
-	name, limit := cutLimit(parts[2])
+	name := header.writer
 	if len(name) > maxWriterNameBytes {
 		t.logLongWriterName(in.inputPartition, name)
 		return
 	}
 	if isDeadLetterWriter(name) {
-		t.followDeadLetterWriter(in, name, moldau.Timestamp(watermark))
+		t.followDeadLetterWriter(in, name, header.watermark)
 		return
 	}
 	sink, ok := parseUpstreamSink(name)
@@ -166,8 +180,8 @@ func (t *Task) stripWatermarkHeader(in *Input) {
 	}
 	// The partition keeps a separate event time for each upstream sink that writes it.
 	upstream := in.upstreamProducer(sink, t.worker.now)
-	upstream.confirmed = max(upstream.confirmed, min(moldau.Timestamp(watermark), limit))
-	upstream.unlimited = max(upstream.unlimited, moldau.Timestamp(watermark))
+	upstream.confirmed = max(upstream.confirmed, min(header.watermark, header.limit))
+	upstream.unlimited = max(upstream.unlimited, header.watermark)
 	// current is the producer to which the rest of the batch belongs. If its timestamps may have
 	// been changed, they may be behind the upstream watermark. The records then also hold back the
 	// time, like those of the ordinary producers, which send no watermark.

@@ -34,13 +34,14 @@ type queue struct {
 
 	mu struct {
 		sync.Mutex
-		batches []queuedBatch
-		bytes   int
-		half    int              // the value of bytes at which to signal drained
-		next    cluster.Position // to be fetched
-		topic   ident.TopicID    // zero before the first response
-		retryAt time.Time        // no fetch before this time
-		end     moldau.Offset    // last stable offset; -1 before the first response
+		batches  []queuedBatch
+		bytes    int
+		half     int              // the value of bytes at which to signal drained
+		reserved int              // bytes that are fetched regardless of maxReadAheadBytes
+		next     cluster.Position // to be fetched
+		topic    ident.TopicID    // zero before the first response
+		retryAt  time.Time        // no fetch before this time
+		end      moldau.Offset    // last stable offset; -1 before the first response
 		// lookAhead is nil unless the partition is read past open transactions.
 		lookAhead *lookAhead
 	}
@@ -68,12 +69,12 @@ func newQueue(p moldau.TopicPartition, task TaskID) *queue {
 }
 
 // wakeFetcherAtHalf arranges to wake the fetcher when half of the bytes that are queued now have
-// been consumed.
+// been consumed. It returns those that count towards maxReadAheadBytes.
 func (q *queue) wakeFetcherAtHalf() (queuedBytes int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.mu.half = q.mu.bytes / 2
-	return q.mu.bytes
+	q.mu.half = max(q.mu.bytes/2, q.mu.reserved)
+	return max(0, q.mu.bytes-q.mu.reserved)
 }
 
 // wantsFetch reports whether to fetch now. An empty queue is fetched even if the read-ahead limit
@@ -81,7 +82,7 @@ func (q *queue) wakeFetcherAtHalf() (queuedBytes int) {
 func (q *queue) wantsFetch(hasRoom bool, now time.Time) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return (hasRoom || q.mu.bytes == 0) && !now.Before(q.mu.retryAt)
+	return (hasRoom || q.mu.bytes <= q.mu.reserved) && !now.Before(q.mu.retryAt)
 }
 
 // nextFetch returns the next fetch position, and whether that fetch looks past open transactions.
@@ -196,6 +197,24 @@ func (q *queue) pop() queuedBatch {
 	// epoch, whereas from has the one before the whole fetch response.
 	b.from.Epoch = b.LeaderEpoch()
 	return b
+}
+
+// peek returns the batch at an index of the queue, or nil. exists is false if the partition has no
+// such batch below the offset end, according to the last fetch. From now on, the fetcher keeps
+// reservedBytes queued.
+func (q *queue) peek(index int, end moldau.Offset, reservedBytes int) (b record.Batch, exists bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	wasSatisfied := q.mu.bytes > q.mu.reserved
+	q.mu.reserved = max(0, reservedBytes)
+	if wasSatisfied && q.mu.bytes <= q.mu.reserved && q.mu.next.Offset < q.mu.end {
+		q.drained.Notify()
+	}
+	if index >= len(q.mu.batches) {
+		return nil, q.mu.next.Offset < min(q.mu.end, end)
+	}
+	b = q.mu.batches[index].Batch
+	return b, b.BaseOffset() < end
 }
 
 // push queues the batches that were fetched from a position, and reports whether there is news for the task.

@@ -20,10 +20,9 @@ type stats struct {
 
 	mu struct {
 		sync.Mutex
-		drops     map[string]*dropCounters    // by operator
-		disorder  map[string]*disorderCounter // by source
-		written   map[string]*atomic.Int64    // records, by topic
-		processed map[TaskID]*atomic.Int64    // records
+		drops     map[string]*dropCounters // by operator
+		written   map[string]*atomic.Int64 // records, by topic
+		processed map[TaskID]*atomic.Int64 // records
 	}
 }
 
@@ -42,7 +41,7 @@ type dropCounters struct {
 	duplicate, late, partlyLate, noMatch atomic.Int64
 	// The records that were late for at least a part of their results, by cause.
 	// A jump is a large step of the operator's watermark that has passed the record's timestamp.
-	lateAfterJump, lateOtherwise atomic.Int64
+	lateAfterJump, lateOutOfOrder, lateOtherwise atomic.Int64
 
 	nextJumpLog atomic.Int64                     // wall-clock time of the next warning about a jump
 	logFirst    func(reason string, cause error) // logs the first drop for a reason
@@ -90,17 +89,23 @@ func (d *DropCounters) clock() *Clock {
 // describeLate names the current record and the operator's watermark.
 func (d *DropCounters) describeLate() error {
 	t := d.task
-	// There is no input record while the task emits an update that it has buffered, for example a
-	// table's at a commit, or while a timer runs.
-	which := "the first is a deferred update"
-	if in := t.In; in != nil {
-		which = fmt.Sprintf("the first is at offset %d of %s-%d and has timestamp %s",
-			in.Offset, in.Topic, in.Partition, formatTime(in.Time))
-	}
+	which := t.describeFirstRecord()
 	if c := d.clock(); c != nil {
 		which += fmt.Sprintf("; the watermark in task %v is %s", t.ID, formatTime(c.reportedWatermark()))
 	}
 	return fmt.Errorf("%s: %w", which, errLate)
+}
+
+// describeFirstRecord names the current record, as the first one that a warning concerns.
+func (t *Task) describeFirstRecord() string {
+	// There is no input record while the task emits an update that it has buffered, for example a
+	// table's at a commit, or while a timer runs.
+	in := t.In
+	if in == nil {
+		return "the first is a deferred update"
+	}
+	return fmt.Sprintf("the first is at offset %d of %s-%d and has timestamp %s",
+		in.Offset, in.Topic, in.Partition, formatTime(in.Time))
 }
 
 func formatTime(t moldau.Timestamp) string {

@@ -35,12 +35,12 @@ func (i *Instance) newStoreManager() *store.Manager {
 	})
 }
 
-// perSplitPartition returns a memory limit in bytes. The reader of a repartition partition may
-// split its records by upstream task, to merge them by timestamp. The records that wait in all such
-// partitions may take half of Config.CacheBytes, in addition to the caches, and each partition gets
-// an equal share.
-func (i *Instance) perSplitPartition() int {
-	return int(i.config.CacheBytes / 2 / max(i.splitPartitions.Load(), 1))
+// perBufferedPartition returns a memory limit in bytes. The reader of a repartition partition may
+// split its records by upstream task, to merge them by timestamp, and that of a table may preview
+// them. The records that wait in all such partitions may take half of Config.CacheBytes, in addition
+// to the caches, and each partition gets an equal share.
+func (i *Instance) perBufferedPartition() int {
+	return int(i.config.CacheBytes / 2 / max(i.bufferedPartitions.Load(), 1))
 }
 
 // checkFirstRow returns an error if the store's serdes would misread its first row, which reveals

@@ -252,7 +252,7 @@ func (t *Task) process(limit int, startsRound bool) (failed *Input, n int, err e
 		}
 	}
 	for ; n < limit && (n == 0 || !t.worker.pacer.due.Load()); n++ {
-		in, err := t.nextInput()
+		in, err := t.nextPreviewedInput()
 		if err != nil {
 			return nil, n, err
 		}
@@ -289,9 +289,6 @@ func (t *Task) process(limit int, startsRound bool) (failed *Input, n int, err e
 // alarms that precede it.
 func (t *Task) advanceToRecord(in *Input) error {
 	t.StreamTime = max(t.StreamTime, in.Time)
-	if in.disorder != nil && in.Time < t.StreamTime {
-		t.countDisorder(in)
-	}
 	in.observe()
 	isBetweenResults := false
 	if len(t.detours) > 0 {

@@ -1,0 +1,183 @@
+package streams
+
+import (
+	"math"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+)
+
+// A lookup gives the batch answer if it comes after the earlier updates of its key, and before the
+// later ones. A task cannot ensure that if a partition is out of order or a producer lags. Of a
+// lookup and an update in the wrong order, the second one then counts as late. See docs/adr/0093.
+
+// lookupOrder checks that order for the store of a table in one task.
+//
+// The cache entry of a key has the times of its update and its lookups. The fields below are upper
+// bounds for what no entry tells, so the check may count too many records, but not too few. They do
+// not pass the wall clock, or one timestamp from the future would make all records late.
+type lookupOrder struct {
+	late  *lateReads
+	table string // the operator for which late updates are counted
+
+	// These cover all keys, and are committed with the offsets.
+	highestLookup   *moldau.Timestamp
+	highestUpdate   *moldau.Timestamp
+	highestDeletion *moldau.Timestamp // the cache does not keep deleted rows
+
+	evictedLookup moldau.Timestamp // the highest one of a key that is no longer cached
+	highestScan   moldau.Timestamp // the highest lookup that may have read any key
+}
+
+// lookupOrderKey is the key under which a task holds the lookupOrder of a store.
+type lookupOrderKey struct{ *storeSpec }
+
+// taskLookupOrder returns the lookupOrder of a store, or nil if it needs none.
+func taskLookupOrder(task *taskrunner.Task, s *storeSpec) *lookupOrder {
+	if s.lookedUpTable == nil || !task.KeepsTimestampOrder() {
+		return nil
+	}
+	return taskrunner.Once(task, lookupOrderKey{s}, func() *lookupOrder {
+		o := &lookupOrder{
+			late:            taskLateReads(task),
+			table:           s.lookedUpTable.name,
+			highestLookup:   task.OptionalTime(s.name + "/lookup"),
+			highestUpdate:   task.OptionalTime(s.name + "/update"),
+			highestDeletion: task.OptionalTime(s.name + "/deletion"),
+		}
+		o.evictedLookup = *o.highestLookup
+		return o
+	})
+}
+
+func (o *lookupOrder) raise(bound *moldau.Timestamp, ts moldau.Timestamp) {
+	if ts > *bound {
+		*bound = max(*bound, min(ts, o.late.task.Present()))
+	}
+}
+
+// recordLookup notes a lookup at ts. lookedUpAt is the field of the key's cache entry.
+func (o *lookupOrder) recordLookup(lookedUpAt *moldau.Timestamp, ts moldau.Timestamp) {
+	*lookedUpAt = max(*lookedUpAt, ts)
+	o.raise(o.highestLookup, ts)
+}
+
+// checkUpdate counts an update at ts as late if a lookup has missed it. lookedUpAt is the highest
+// lookup of its key. Equal timestamps have no defined order.
+func (o *lookupOrder) checkUpdate(ts, lookedUpAt moldau.Timestamp) {
+	o.raise(o.highestUpdate, ts)
+	if ts < max(lookedUpAt, o.highestScan) {
+		o.late.countUpdateOutOfOrder(o.table)
+	}
+}
+
+// checkLookup counts the current lookup as late if it may see an update up to updatedAt.
+func (o *lookupOrder) checkLookup(updatedAt moldau.Timestamp) {
+	if viewTime, ok := o.late.viewTime.Get(); ok { // the view hides all later updates
+		updatedAt = min(updatedAt, viewTime)
+	}
+	if updatedAt > o.late.lookup.time {
+		o.late.countLookupOutOfOrder()
+	}
+}
+
+// lookUpRow returns the row that the current lookup finds for the key of entry, and its timestamp.
+func (c *entryCache[K, V]) lookUpRow(entry *cacheEntry[K, V]) (Opt[V], moldau.Timestamp) {
+	ts := c.order.late.lookup.time
+	c.order.recordLookup(&entry.lookedUpAt, ts)
+	if update := c.stragglers.find(entry.rawKey, ts); update != nil {
+		return update.value, update.time
+	}
+	if entry.present || entry.dirty {
+		c.order.checkLookup(entry.time)
+	} else {
+		c.order.checkLookup(*c.order.highestDeletion)
+	}
+	return Opt[V]{entry.value, entry.present}, entry.time
+}
+
+// checkUpdateOrder checks an update of entry with the timestamp ts.
+func (c *entryCache[K, V]) checkUpdateOrder(entry *cacheEntry[K, V], ts moldau.Timestamp) {
+	if c.order == nil {
+		return
+	}
+	if c.stragglers.hasCurrentRecord(c.order.late.task) { // the index has checked the lookups by key
+		c.order.checkUpdate(ts, moldau.NoTimestamp)
+		return
+	}
+	c.order.checkUpdate(ts, entry.lookedUpAt)
+}
+
+// tableOrder has the lookupOrder of each store of a table.
+type tableOrder []*lookupOrder
+
+func (t Table[K, V]) openOrder(task *taskrunner.Task) (all tableOrder) {
+	for _, s := range t.backingStores() {
+		if order := taskLookupOrder(task, s); order != nil {
+			all = append(all, order)
+		}
+	}
+	return all
+}
+
+// checkScan checks the current lookup, if any, as if it had read all keys.
+func (t tableOrder) checkScan() { t.checkScanUntil(math.MaxInt64) }
+
+// checkScanUntil is like checkScan for windows, which records after their end do not change.
+func (t tableOrder) checkScanUntil(end moldau.Timestamp) {
+	for _, o := range t {
+		if !o.late.isLookingUp() {
+			return
+		}
+		o.raise(&o.highestScan, min(o.late.lookup.time, end))
+		o.raise(o.highestLookup, o.highestScan)
+		o.checkLookup(min(*o.highestUpdate, end))
+	}
+}
+
+// openWindowOrderCheck returns the check for a lookup of a key in t. It does nothing unless t is
+// windowed, because other tables have that check in their cache.
+func (t Table[K, V]) openWindowOrderCheck(task *taskrunner.Task) func(K) {
+	if !t.isWindowed() {
+		return func(K) {}
+	}
+	order := t.openOrder(task)
+	scratch := new(K) // converting each key to an interface would allocate
+	window := any(scratch).(interface{ end() moldau.Timestamp })
+	return func(key K) {
+		*scratch = key
+		order.checkScanUntil(window.end())
+	}
+}
+
+// withWindowOrderCheck wraps the handler of an aggregation with the given store of windows.
+func withWindowOrderCheck[K, V any](
+	s *storeSpec, open func(*taskrunner.Task) func(*Record[K, V]),
+) func(*taskrunner.Task) func(*Record[K, V]) {
+	return func(task *taskrunner.Task) func(*Record[K, V]) {
+		aggregate := open(task)
+		order := taskLookupOrder(task, s)
+		if order == nil {
+			return aggregate
+		}
+		return func(r *Record[K, V]) {
+			order.checkUpdate(r.Timestamp, order.evictedLookup)
+			aggregate(r)
+		}
+	}
+}
+
+// aggregateTime returns the timestamp of the aggregate in row once it includes a record at ts. That
+// is the higher of the two (ST-13), so it does not show whether lookups have missed the record.
+func (w *tableWriter[K, V]) aggregateTime(row *cacheEntry[K, V], ts moldau.Timestamp) moldau.Timestamp {
+	if !row.present || ts >= row.time {
+		return ts
+	}
+	w.cache.checkUpdateOrder(row, ts)
+	// A batch job may have started the aggregate again after this record.
+	mayPrecedeRestart := w.node.restartsAggregates && w.cache.timeToLive.hasExpired(ts, row.time)
+	if w.node.feedsLookedUpStore || mayPrecedeRestart {
+		taskLateReads(w.task).countUpdateOutOfOrder(w.node.name)
+	}
+	return row.time
+}

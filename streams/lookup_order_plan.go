@@ -1,0 +1,71 @@
+package streams
+
+import (
+	"slices"
+
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+)
+
+// describeLookupOrder marks the stores and nodes that check the order of lookups and updates.
+func (g *flowGraph) describeLookupOrder() {
+	for _, writer := range g.nodes {
+		table := writer
+		if writer.cogroup != nil {
+			table = writer.cogroup
+		}
+		if !table.isTable || len(writer.stores) == 0 {
+			continue
+		}
+		// An aggregation with a time to live looks up its own rows, to see whether they have expired.
+		if table.restartsAggregates || g.hasLookedUpStore(writer) {
+			writer.stores[0].lookedUpTable = table
+		}
+	}
+	for _, n := range g.nodes {
+		n.feedsLookedUpStore = slices.ContainsFunc(g.downstream(n)[1:], g.hasLookedUpStore)
+	}
+}
+
+// hasLookedUpStore reports whether n writes the rows of a table to a store that lookups read.
+func (g *flowGraph) hasLookedUpStore(n *node) bool {
+	writesRows := (n.isTable || n.cogroup != nil) && len(n.stores) > 0
+	return writesRows && slices.ContainsFunc(g.nodes, func(reader *node) bool {
+		return len(g.tablesLookedUpBy(reader)) > 0 && slices.Contains(reader.stores, n.stores[0])
+	})
+}
+
+// describePreviews chooses the input topics of tables in which a task looks for stragglers.
+func (g *flowGraph) describePreviews() {
+	looksUp := func(n *node) bool { return len(g.tablesLookedUpBy(n)) > 0 }
+	for _, source := range g.sources {
+		inTask := descendantsInTask(source)
+		// A record that looks up a table itself must not be processed early.
+		if source.hasInternalTopic || slices.ContainsFunc(inTask, looksUp) {
+			continue
+		}
+		readers := filterNodes(g.nodes, func(n *node) bool {
+			waitsForWatermark := n.buffersRecords
+			return !waitsForWatermark && sharesNode(g.tablesLookedUpBy(n), inTask)
+		})
+		if len(readers) == 0 {
+			continue
+		}
+		flow := g.flows[source]
+		flow.PreviewedFor = g.sourceFlows(ancestorsInTask(readers...))
+		tables := filterNodes(inTask, g.hasLookedUpStore)
+		readsCurrentRows := func(n *node) bool { return !n.readsVersionedTable }
+		hasSeveralTopics := source.sourceSettings.pattern != nil
+		switch {
+		case !slices.ContainsFunc(readers, readsCurrentRows):
+			flow.Stragglers = taskrunner.RunAheadToStragglers
+		case len(tables) == 1 && tables[0].storesRecordsOf(source) && !hasSeveralTopics:
+			flow.Stragglers = taskrunner.IndexStragglers
+			tables[0].indexesStragglers = true
+		default:
+			flow.Stragglers = taskrunner.RunAheadToMany
+		}
+	}
+}
+
+// storesRecordsOf reports whether each record of source replaces a row of the table n.
+func (n *node) storesRecordsOf(source *node) bool { return n.storesRecords && n.parents[0] == source }
