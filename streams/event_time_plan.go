@@ -329,6 +329,7 @@ func (g *flowGraph) describeTime(sub *taskrunner.Subtopology, nodes []*node) {
 		}
 		op.DependsOnExpiry = g.dependsOnExpiry(n)
 		op.Watermark = g.watermarkInputs(g.nodesAwaitedByClock(n))
+		op.Lookups = g.independentLookups(n)
 		g.describeReaders(op, n)
 		if n.hasTimeToLive() {
 			// The expiry waits for the lookups in other tasks that need these rows. An operator may

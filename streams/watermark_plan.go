@@ -264,29 +264,61 @@ func (g *flowGraph) groupSources() {
 			isInTask := func(other *node) bool { return other.isUserProcessor && g.subOf[other] == subtopology }
 			g.mergeGroups(filterNodes(g.nodes, isInTask))
 		}
-		combinesInputs := len(n.parents) > 1
-		actsOnEventTime := n.aggregatesWindows() || n.maxOutputDelay > 0
 		if n.buffersRecords {
 			g.mergeGroups(n.parents)
-		} else if combinesInputs || actsOnEventTime {
-			awaited := slices.Concat(g.nodesAwaitedByClock(n), g.inputsOfRemoteLookups(n), g.inputsAwaitedToDelete(n))
-			g.mergeGroups(awaited)
 		}
+		inputs, _ := g.splitAwaitedNodes(n)
+		g.mergeGroups(inputs)
+		g.mergeGroups(g.inputsOfRemoteLookups(n)) // they commit a common watermark
 	}
 	for _, n := range g.nodes {
 		if n.buffersRecords {
-			g.letTableFollowStream(n)
+			g.letTableFollow(g.awaitedBy(n), g.sourceFlows(ancestorsInTask(n)))
 		}
+		inputs, _ := g.splitAwaitedNodes(n)
+		g.letTableFollow(reachable(g.predecessors, inputs...), g.independentLookups(n))
 	}
 }
 
-// letTableFollowStream keeps an idle table from stopping a join with a grace period. The two share no group,
-// because a stream that pauses would then skip ahead to the table's newest update.
-func (g *flowGraph) letTableFollowStream(join *node) {
-	ofStream := g.sourceFlows(ancestorsInTask(join))[0].Group
-	for _, f := range g.sourceFlows(g.awaitedBy(join)) {
-		if f.Group != ofStream {
-			f.FollowedGroups = append(f.FollowedGroups, ofStream)
+// splitAwaitedNodes divides the nodes that n waits for into its inputs, and those that only lead
+// to lookups in it. Delayed lookups count as inputs. They must follow the table while they are
+// idle, or the records that they hold would keep its state forever.
+func (g *flowGraph) splitAwaitedNodes(n *node) (inputs, lookups []*node) {
+	combinesInputs := len(n.parents) > 1
+	actsOnEventTime := n.aggregatesWindows() || n.maxOutputDelay > 0
+	if n.buffersRecords || (!combinesInputs && !actsOnEventTime) {
+		return nil, nil
+	}
+	upstream := ancestorsInTask(slices.Concat(n.parents, g.tablesLookedUpBy(n))...)
+	for _, a := range slices.Concat(g.nodesAwaitedByClock(n), g.inputsOfRemoteLookups(n), g.inputsAwaitedToDelete(n)) {
+		if slices.Contains(upstream, a) || g.isDelayedUpstream(a) {
+			inputs = append(inputs, a)
+		} else {
+			lookups = append(lookups, a)
+		}
+	}
+	return inputs, lookups
+}
+
+// independentLookups returns the sources of the lookups that n waits for, unless they are in the
+// group of its inputs.
+func (g *flowGraph) independentLookups(n *node) []*taskrunner.Flow {
+	inputs, lookups := g.splitAwaitedNodes(n)
+	ofInputs := g.sourceFlows(inputs)
+	return slices.DeleteFunc(g.sourceFlows(lookups), func(f *taskrunner.Flow) bool {
+		return len(ofInputs) == 0 || f.Group == ofInputs[0].Group
+	})
+}
+
+// letTableFollow makes the sources among the nodes of a table follow some streams while they are
+// idle. They share no group, because a stream that pauses would then skip ahead to the table's
+// newest update.
+func (g *flowGraph) letTableFollow(table []*node, streams []*taskrunner.Flow) {
+	for _, f := range g.sourceFlows(table) {
+		for _, stream := range streams {
+			if f.Group != stream.Group && !slices.Contains(f.FollowedGroups, stream.Group) {
+				f.FollowedGroups = append(f.FollowedGroups, stream.Group)
+			}
 		}
 	}
 }

@@ -286,9 +286,10 @@ func (p *inputPartition) isDrained(s *progressSnapshot) bool {
 		return false
 	}
 	// Input topics whose records meet form a group with a common watermark. It is final only when
-	// all of them have reached the end.
+	// all of them have reached the end, as have the groups that they follow.
 	flow := p.source.Flow
-	if !p.source.Internal && !s.sourceGroups[flow.Group].atRunEnd {
+	isReading := func(group int) bool { return !s.sourceGroups[group].atRunEnd }
+	if !p.source.Internal && flow.followsAny(isReading) {
 		return false
 	}
 	if p.clock.hasUnpolledWriters(bounds.entries) { // they hold the watermark until the next poll

@@ -198,6 +198,7 @@ func (t *Task) advanceClocks(s *progressSnapshot) error {
 		if c.RemoteLookups != nil {
 			c.watermark.limit = s.watermarkOfLookups(c.OperatorTime)
 		}
+		c.watermark.passIdleLookups(c.OperatorTime, s)
 		t.followActiveReaders(c, s) // the store's deletions also wait for some readers unless they are idle
 		t.updateWatermarks()
 		target := c.watermark.time
@@ -229,8 +230,9 @@ func (t *Task) highestTimestamp(c *Clock, s *progressSnapshot) moldau.Timestamp 
 		return high
 	}
 	// With Config.AdvanceWhenIdle, the time for which the input has been idle is added. Sources
-	// whose records reach the same clock have the same Group, so any input will do.
-	return saturate.Add(high, s.sourceGroups[inputs[0].source.Flow.Group].wallClockAdvance)
+	// whose records reach the same clock have the same Group, so any but a lookup will do.
+	own := slices.IndexFunc(c.Watermark.Sources, func(f *Flow) bool { return !slices.Contains(c.Lookups, f) })
+	return saturate.Add(high, s.sourceGroups[c.Watermark.Sources[own].Group].wallClockAdvance)
 }
 
 // advanceClock sets c to the time now, if that is later, and lets its operator react.

@@ -112,6 +112,9 @@ type OperatorTime struct {
 	Readers WatermarkInputs
 	// ActiveReaders are sources that count like Readers unless they are idle.
 	ActiveReaders []*Flow
+	// Lookups are the sources in Watermark, Readers and RemoteLookups that only look up the
+	// operator's table, and do not follow it. See idle_lookup.go.
+	Lookups []*Flow
 	// RemoteLookups has the watermark of the lookups in other tasks that need the operator's
 	// expiring rows, as in a foreign-key join. The clock waits for it. It is nil if there are none.
 	RemoteLookups *Sink
@@ -128,6 +131,11 @@ type OperatorTime struct {
 	// Processors has the names of the user's processors upstream, in any sub-topology. They may
 	// change the timestamps of records.
 	Processors []string
+}
+
+// followsAny reports whether f follows a group for which matches is true, which may be its own.
+func (f *Flow) followsAny(matches func(group int) bool) bool {
+	return matches(f.Group) || slices.ContainsFunc(f.FollowedGroups, matches)
 }
 
 // waitsFor reports whether the records of f wait for older ones of other.

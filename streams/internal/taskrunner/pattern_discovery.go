@@ -85,8 +85,9 @@ func (s *progressSnapshot) sourcesThatMeetPatterns() (flows []*Flow) {
 			groups = append(groups, source.Flow.Group)
 		}
 	}
+	hasPattern := func(group int) bool { return slices.Contains(groups, group) }
 	for _, source := range s.sources {
-		if slices.Contains(groups, source.Flow.Group) {
+		if source.Flow.followsAny(hasPattern) {
 			flows = append(flows, source.Flow)
 		}
 	}

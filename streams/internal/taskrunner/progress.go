@@ -36,6 +36,9 @@ type progressSnapshot struct {
 	writers          map[string]topicWriters     // by input topic, if applications may write it
 	highestEntries   map[int]entries             // by sub-topology, the maximum of each metadata entry
 	cuts             []cutProgress               // newest first
+	// idleLimits has the idleLimit of each source's group, or NoTimestamp if records for the source
+	// are left in a repartition topic.
+	idleLimits map[*Flow]moldau.Timestamp
 	// laneFloors has, for each lane of a repartition topic, the lowest timestamp that its writer
 	// may still send.
 	laneFloors      map[*Flow][]moldau.Timestamp

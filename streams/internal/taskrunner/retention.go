@@ -81,6 +81,7 @@ func (t *Task) followActiveReaders(c *Clock, s *progressSnapshot) {
 	if c.readers == nil {
 		return
 	}
+	c.readers.watermark.passIdleLookups(c.OperatorTime, s)
 	lowest := maxTimestamp
 	for _, p := range t.inputs {
 		flow := p.source.Flow

@@ -57,6 +57,9 @@ func (w inputWatermark) atLeast(other inputWatermark) inputWatermark {
 // groupProgress is the state of the input partitions of one Flow.Group in a snapshot.
 type groupProgress struct {
 	inputWatermark
+	// idleLimit is the time before which the group expects no record because it is idle. It is
+	// NoTimestamp if the group is active, and maxTimestamp unless an upstream application is behind.
+	idleLimit moldau.Timestamp
 	// wallClockAdvance is the part of the watermark that results from Config.AdvanceWhenIdle.
 	wallClockAdvance moldau.Timestamp
 	partitions       int
@@ -76,7 +79,7 @@ func (p partitionProgress) eventTime(futureThreshold moldau.Timestamp) (at, jump
 	return at, max(at, plausibleTime(times.confirmed, times.jump, futureThreshold))
 }
 
-// deriveWatermarks sets s.sourceGroups and s.sourceWatermarks.
+// deriveWatermarks sets s.sourceGroups, s.sourceWatermarks and s.idleLimits.
 func (s *progressSnapshot) deriveWatermarks(config *Config) {
 	members := make(map[int][]moldau.TopicPartition)
 	for _, source := range s.sources {
@@ -92,6 +95,7 @@ func (s *progressSnapshot) deriveWatermarks(config *Config) {
 	for _, source := range s.sources { // sorted so that upstream sources come first
 		s.sourceWatermarks[source.Flow] = s.sourceWatermarkOf(source, config)
 	}
+	s.deriveIdleLimits()
 }
 
 // sourceWatermarkOf returns the watermark of a source, or for a repartition topic the lowest one
@@ -198,13 +202,15 @@ func (c *Config) advancesWhenIdle() bool { return c.AdvanceWhenIdle && !c.Bounde
 
 func (s *progressSnapshot) groupProgressOf(partitions []moldau.TopicPartition, config *Config) groupProgress {
 	g := groupProgress{inputWatermark: s.watermarkOf(partitions, config), partitions: len(partitions), atRunEnd: true}
+	limit := s.upstreamLimitOf(partitions)
+	g.idleLimit = moldau.NoTimestamp
 	if g.isIdle() {
+		g.idleLimit = limit.watermark
 		g.watermark = s.idleJump(partitions, g.watermark, config)
 		for _, id := range partitions {
 			g.watermark = max(g.watermark, s.partitions[id].upstreamEnd)
 		}
 	}
-	limit := s.upstreamLimitOf(partitions)
 	g.inputWatermark = g.atMost(limit)
 	for _, id := range partitions {
 		g.atRunEnd = g.atRunEnd && s.isAtRunEnd(s.partitions[id])

@@ -113,10 +113,16 @@ func (s *progressSnapshot) addSilentTopics(to map[string]topicWriters, own []com
 		groupHasTime[source.Group] = groupHasTime[source.Group] || hasTime[id.Topic]
 		hasRecords[id.Topic] = hasRecords[id.Topic] || p.offset < p.HighWatermark
 	}
+	tableHasTime := make(map[int]bool) // by the group of a stream that looks the table up
+	for _, source := range s.sources {
+		for _, group := range source.Flow.FollowedGroups {
+			tableHasTime[group] = tableHasTime[group] || groupHasTime[source.Flow.Group]
+		}
+	}
 	for id, source := range s.inputPartitions() {
 		_, isKnown := to[id.Topic]
-		followsTime := slices.ContainsFunc(source.FollowedGroups, func(group int) bool { return groupHasTime[group] })
-		isLeftBehind := (groupHasTime[source.Group] || followsTime) && !hasRecords[id.Topic]
+		followsTime := source.followsAny(func(group int) bool { return groupHasTime[group] })
+		isLeftBehind := (followsTime || tableHasTime[source.Group]) && !hasRecords[id.Topic]
 		if isLeftBehind && !isKnown {
 			to[id.Topic] = newTopicWriters()
 		}

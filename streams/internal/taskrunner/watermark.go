@@ -18,8 +18,9 @@ import (
 type watermark struct {
 	time      moldau.Timestamp
 	inputs    []*inputPartition
-	operators []*Clock          // of the upstream operators that hold records back
-	timers    []*ProcessorClock // of the upstream processors whose alarms may emit records too
+	floors    []moldau.Timestamp // by input, the least that it counts as; see passIdleLookups
+	operators []*Clock           // of the upstream operators that hold records back
+	timers    []*ProcessorClock  // of the upstream processors whose alarms may emit records too
 	// limit is an upper bound that keeps a store from deleting expired entries which further
 	// lookups may still need. It is maxTimestamp if there are none.
 	limit moldau.Timestamp
@@ -31,6 +32,7 @@ func (t *Task) newWatermark(of WatermarkInputs) watermark {
 	for _, p := range t.inputs {
 		if slices.Contains(of.Sources, p.source.Flow) {
 			w.inputs = append(w.inputs, p)
+			w.floors = append(w.floors, moldau.NoTimestamp)
 		}
 	}
 	for _, c := range t.clocks {
@@ -53,13 +55,17 @@ func (w *watermark) update() {
 	for _, c := range w.timers {
 		lowest = min(lowest, c.nextAlarm)
 	}
-	for _, p := range w.inputs {
-		lowest = min(lowest, p.currentWatermark())
+	for n := range w.inputs {
+		lowest = min(lowest, w.timeOfInput(n))
 	}
 	for _, c := range w.operators {
 		lowest = min(lowest, c.outputWatermark())
 	}
 	w.time = max(lowest, moldau.NoTimestamp) // subtracting an operator's delay can go below it
+}
+
+func (w *watermark) timeOfInput(n int) moldau.Timestamp {
+	return max(w.inputs[n].currentWatermark(), w.floors[n])
 }
 
 // sinkWatermark is the watermark of a task's output to a Sink. The task commits it in the offset
@@ -130,12 +136,18 @@ func (t *Task) connectWatermarks() {
 func (s *progressSnapshot) watermarkOfLookups(op *OperatorTime) moldau.Timestamp {
 	lookupSink := op.RemoteLookups // the other tasks commit the watermark of their lookups like a sink's
 	runsToEnd := s.run != 0        // runs to the end of the input are numbered from 1
-	if !runsToEnd || op.HasDelayedLookups {
-		return s.sinks[lookupSink].lowest
-	}
 	lowest := maxTimestamp
 	for _, source := range lookupSink.Watermark.Sources {
-		lowest = min(lowest, s.sourceWatermarks[source].watermark)
+		reached := s.sinks[lookupSink].lowest
+		idleLimit := s.idleLimits[source]
+		if runsToEnd && !op.HasDelayedLookups {
+			reached = s.sourceWatermarks[source].watermark
+			idleLimit = s.sourceGroups[source.Group].idleLimit
+		}
+		if slices.Contains(op.Lookups, source) {
+			reached = max(reached, min(s.timeOfTable(op), idleLimit))
+		}
+		lowest = min(lowest, reached)
 	}
 	return lowest
 }

@@ -128,9 +128,7 @@ func (w *watermark) heldBy(s *progressSnapshot) moldau.TopicPartition {
 	if len(w.inputs) == 0 {
 		return moldau.TopicPartition{}
 	}
-	lowest := slices.MinFunc(w.inputs, func(a, b *inputPartition) int {
-		return cmp.Compare(a.currentWatermark(), b.currentWatermark())
-	})
+	lowest := w.slowestInput()
 	id := lowest.queue.TopicPartition
 	if lowest.source.Internal && s.partitions[id].LastStable-lowest.position >= minBacklog {
 		return id
@@ -138,6 +136,20 @@ func (w *watermark) heldBy(s *progressSnapshot) moldau.TopicPartition {
 	// A Flow identifies a source. For a repartition topic, this is the slowest of the input topics
 	// upstream of it.
 	return s.sourceWatermarks[lowest.source.Flow].heldBy
+}
+
+// slowestInput returns the input with the lowest time. w must have one. In a tie it avoids an idle
+// lookup, whose floor is the time of another input.
+func (w *watermark) slowestInput() *inputPartition {
+	slowest := 0
+	for n := range w.inputs {
+		byTime := cmp.Compare(w.timeOfInput(n), w.timeOfInput(slowest))
+		byFloor := cmp.Compare(w.floors[n], w.floors[slowest])
+		if cmp.Or(byTime, byFloor) < 0 {
+			slowest = n
+		}
+	}
+	return w.inputs[slowest]
 }
 
 // collectWatermarks adds the metrics of the operators' watermarks.
