@@ -224,3 +224,24 @@ func TestReplacementOfARetiredWriterIsFoundAtOnce(t *testing.T) {
 	green.settle()
 	r.expectAll(20)
 }
+
+func TestIdleReaderSearchesBeforeItsWatermarkAdvances(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	first := r.startWriter("first")
+	r.startLogged()
+	r.feed(first, 0, 1)
+	r.advance(idleTimeout)
+	r.advance(idleTimeout)
+	second := r.startWriter("second")
+	second.settle()
+	r.putRange("second", 2, 4, "a")
+	r.advance(20 * time.Second)
+	r.putRange("first", 2, 9, "a")
+	first.settle()
+	r.putRange("first", 10, 10, "a") // its header has the new watermark
+	first.settle()
+	r.settle()
+	second.settle()
+	r.expectAll(14)
+}

@@ -178,12 +178,18 @@ func (i *Instance) logSelfFeedingSubtopologies() {
 // poll takes a snapshot and publishes it.
 func (pp *progressPoller) poll(ctx context.Context, now func() time.Time) error {
 	config := &pp.instance.config
-	snapshot, err := pp.fetchSnapshot(ctx, now())
+	previous := pp.latest.Load()
+	snapshot, err := pp.fetchWatermarks(ctx, previous, now)
+	if err == nil && pp.search.isOutdated(snapshot.at) && snapshot.advancesBeyond(previous) {
+		pp.search.holdTopics(snapshot.at)
+		pp.changedAt = snapshot.at // the poll that takes over the result follows soon
+		snapshot, err = pp.fetchWatermarks(ctx, previous, now)
+	}
 	if err != nil {
 		pp.interrupted = true
 		return err
 	}
-	previous := pp.latest.Load()
+	pp.interrupted = !snapshot.hasAllEnds()
 	if previous == nil { // the first poll decides which bounded run the instance joins
 		pp.instance.warnIfResumedRunOmitsInput(snapshot)
 	}
@@ -206,11 +212,7 @@ func (pp *progressPoller) poll(ctx context.Context, now func() time.Time) error 
 		pp.instance.log("some offsets were committed by an older version or by Kafka Streams; tasks that read a "+
 			"repartition topic in timestamp order wait until all tasks run on this version", nil)
 	}
-	snapshot.noOutageSince = pp.noOutageSince(previous, snapshot, now())
-	snapshot.trackQuietWriters(previous, config)
-	snapshot.markIdlePartitions(previous, config)
 	pp.logStalledWriters(snapshot)
-	snapshot.deriveWatermarks(config)
 	if config.runsToEnd() {
 		snapshot.deriveOpenWatermarks(previous, *config)
 	}
@@ -223,12 +225,27 @@ func (pp *progressPoller) poll(ctx context.Context, now func() time.Time) error 
 	return nil
 }
 
+// fetchWatermarks returns a new snapshot with the watermarks of its sources. previous may be nil.
+func (pp *progressPoller) fetchWatermarks(
+	ctx context.Context, previous *progressSnapshot, now func() time.Time,
+) (*progressSnapshot, error) {
+	config := &pp.instance.config
+	snapshot, err := pp.fetchSnapshot(ctx, now())
+	if err != nil {
+		return nil, err
+	}
+	snapshot.noOutageSince = pp.noOutageSince(previous, snapshot, now())
+	snapshot.trackQuietWriters(previous, config)
+	snapshot.markIdlePartitions(previous, config)
+	snapshot.deriveWatermarks(config)
+	return snapshot, nil
+}
+
 // noOutageSince returns next.noOutageSince. A producer that cannot reach one leader soon stops
 // writing to the others, so a partition without a leader interrupts the observation of all.
 func (pp *progressPoller) noOutageSince(previous, next *progressSnapshot, now time.Time) time.Time {
 	wasInterrupted := pp.interrupted || previous == nil
-	pp.interrupted = !next.hasAllEnds()
-	if wasInterrupted || pp.interrupted {
+	if wasInterrupted || !next.hasAllEnds() {
 		return now
 	}
 	// A test that drives the instance manually moves the clock in large steps, which are no outage.

@@ -2,6 +2,7 @@ package taskrunner
 
 import (
 	"math"
+	"slices"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -96,6 +97,13 @@ func (s *progressSnapshot) deriveWatermarks(config *Config) {
 		s.sourceWatermarks[source.Flow] = s.sourceWatermarkOf(source, config)
 	}
 	s.deriveIdleLimits()
+}
+
+// advancesBeyond reports whether a source has a later watermark than in previous, which may be nil.
+func (s *progressSnapshot) advancesBeyond(previous *progressSnapshot) bool {
+	return previous != nil && slices.ContainsFunc(s.sources, func(source trackedSource) bool {
+		return s.sourceWatermarks[source.Flow].watermark > previous.sourceWatermarks[source.Flow].watermark
+	})
 }
 
 // sourceWatermarkOf returns the watermark of a source, or for a repartition topic the lowest one

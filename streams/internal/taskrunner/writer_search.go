@@ -23,6 +23,9 @@ const (
 	// searchInterval is the time between two searches. It is longer while no task commits anything new.
 	searchInterval     = 5 * time.Second
 	idleSearchInterval = time.Minute
+	// maxSearchAge is the time after a search from which a watermark waits for another one before
+	// it advances. A busy reader searches often enough never to wait.
+	maxSearchAge = searchInterval + idlePollInterval
 	// minSearchRetryDelay is the delay after a failed search. It doubles up to idleSearchInterval.
 	minSearchRetryDelay = 250 * time.Millisecond
 	// maxSearchHold is how long the watermark of a topic waits for a search that fails or does not end.
@@ -75,13 +78,15 @@ type writerSearch struct {
 	topics     map[string]searchedTopic
 	running    chan searchResult // nil unless a search is running
 	startedAt  time.Time         // of the last search
+	polledAt   time.Time         // when the poller last checked for a result
+	endedAt    time.Time         // when it last got one
 	started    int               // the number of searches so far
 	succeeded  int               // the number of the last one that has not failed
 	retryDelay time.Duration     // zero unless the last search has failed
 }
 
 type searchedTopic struct {
-	firstSearch int // the number of the first search that starts after the header
+	firstSearch int // the number of the search that the topic waits for
 	heldUntil   time.Time
 }
 
@@ -162,7 +167,7 @@ func (w *writerSearch) setTopics(names []string, now time.Time) {
 	w.topics = topics
 }
 
-// hasSearched reports whether a search has succeeded since the first header of a topic.
+// hasSearched reports whether the search that a topic waits for, or a later one, has succeeded.
 func (w *writerSearch) hasSearched(topic string) bool {
 	return w.succeeded >= w.topics[topic].firstSearch
 }
@@ -172,8 +177,27 @@ func (w *writerSearch) holds(topic string, now time.Time) bool {
 	return !w.hasSearched(topic) && !w.isDenied && now.Before(w.topics[topic].heldUntil)
 }
 
+// isOutdated reports whether the last search has succeeded too long ago to let a watermark advance.
+// A search that has failed, or that a topic has already waited for, delays nothing further.
+func (w *writerSearch) isOutdated(now time.Time) bool {
+	if w.err != nil || now.Sub(w.endedAt) <= maxSearchAge {
+		return false
+	}
+	return slices.ContainsFunc(slices.Collect(maps.Keys(w.topics)), w.hasSearched)
+}
+
+// holdTopics makes all topics wait for another search, which may be running already.
+func (w *writerSearch) holdTopics(now time.Time) {
+	for name := range w.topics {
+		if w.hasSearched(name) {
+			w.topics[name] = searchedTopic{firstSearch: w.succeeded + 1, heldUntil: now.Add(maxSearchHold)}
+		}
+	}
+}
+
 func (pp *progressPoller) advanceSearch(ctx context.Context, now time.Time) {
 	w := &pp.search
+	w.polledAt = now
 	select {
 	case result := <-w.running:
 		pp.endSearch(result)
@@ -224,6 +248,7 @@ func (pp *progressPoller) endSearch(result searchResult) {
 			"one that is missed may be late; the search is repeated", result.err)
 	}
 	w.running = nil
+	w.endedAt = w.polledAt
 	w.searchResult = result
 	if result.err != nil {
 		w.retryDelay = min(max(2*w.retryDelay, minSearchRetryDelay), idleSearchInterval)
