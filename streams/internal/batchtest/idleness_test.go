@@ -103,3 +103,38 @@ func TestPartitionIsIdleAfterTwoBoundedRunsWithoutRecords(t *testing.T) {
 		}
 	})
 }
+
+func TestPartitionOfAbortedTransactionsIsIdle(t *testing.T) {
+	forEachGrouping(t, func(t *testing.T, plan *taskrunner.Plan) {
+		r := newTextRun(t, 2)
+		r.start(2, plan, textConfig())
+		for m := range 10 {
+			r.put("in", 0, minute(m), "a")
+			r.putAborted("in", 1, minute(m))
+			r.advance(idleTimeout / 2)
+		}
+		r.expectCounted(8)
+	})
+}
+
+// A producer fails during a transaction, and sends its record again soon after the abort.
+func TestAbortOfALongTransactionRestartsTheIdleTimeout(t *testing.T) {
+	forEachGrouping(t, func(t *testing.T, plan *taskrunner.Plan) {
+		r := newTextRun(t, 2)
+		r.start(2, plan, textConfig())
+		for round := range 2 {
+			r.put("in", 1, minute(round), "b")
+			for range 2 {
+				r.putAborted("in", 1, minute(round))
+				r.settle()
+			}
+			abort := r.putUncommitted("in", 1, minute(round+1))
+			r.putRange("in", 10*round, 10*round+9, "a")
+			r.advance(3 * idleTimeout)
+			abort()
+			r.advance(idleTimeout / 2)
+		}
+		r.put("in", 1, minute(2), "b")
+		r.expectAll(23)
+	})
+}

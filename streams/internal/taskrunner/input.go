@@ -83,11 +83,15 @@ type Input struct {
 // batch is fatal, because its records cannot be identified and skipped.
 func (t *Task) loadNext(in *Input) error {
 	for !in.ready && !in.isAtEnd() {
+		before := in.position
 		more, err := in.readRecord()
 		if err != nil {
 			return fmt.Errorf("task %v: %w", t.ID, err)
 		}
 		if !more {
+			if in.position > before && !in.source.Internal {
+				in.clock.passMarkers(t.worker.now)
+			}
 			return nil
 		}
 		switch {

@@ -52,9 +52,12 @@ type sourceClock struct {
 	runStart            *progressSnapshot
 	hasFollowedRunStart bool
 
-	// The next two are NoTimestamp again when a record is processed.
+	// The next three are NoTimestamp again when a record is processed.
 
-	// emptySince is the wall-clock time at which the task first skipped a record or began a bounded run.
+	// markersSince is the wall-clock time of the first call of passMarkers.
+	markersSince moldau.Timestamp
+	// emptySince is the wall-clock time at which the task first skipped a record or began a bounded
+	// run, or at which it had found only transaction markers for the idle timeout.
 	emptySince moldau.Timestamp
 	// advancedTo is the watermark that Config.AdvanceWhenIdle has reached.
 	advancedTo moldau.Timestamp
@@ -64,6 +67,17 @@ type sourceClock struct {
 func (c *sourceClock) markEmpty(now moldau.Timestamp) {
 	if c.emptySince == moldau.NoTimestamp {
 		c.emptySince = now
+	}
+}
+
+// passMarkers notes that the task has passed transaction markers or aborted records. They count as
+// activity at first, because a marker follows each committed record, and a producer sends aborted
+// records again. Once there has been nothing else for the idle timeout, they count as skipped.
+func (c *sourceClock) passMarkers(now moldau.Timestamp) {
+	if c.markersSince == moldau.NoTimestamp {
+		c.markersSince = now
+	} else if saturate.Millis(now-c.markersSince) >= c.config.IdleTimeout {
+		c.markEmpty(now)
 	}
 }
 
@@ -209,6 +223,7 @@ func (in *Input) movesTime() bool {
 // advanceSource is called when a record of an input topic is about to be processed.
 func (t *Task) advanceSource(in *Input) {
 	config := &t.worker.instance.config
+	in.clock.markersSince = moldau.NoTimestamp
 	in.clock.emptySince = moldau.NoTimestamp
 	in.clock.advancedTo = moldau.NoTimestamp
 	if in.movesTime() {
@@ -328,6 +343,7 @@ func (t *Task) restoreClock(p *inputPartition, from entries) {
 	now := t.worker.now
 	p.clock.config = &t.worker.instance.config
 	p.clock.activeAt = from.get(activeAtEntry)
+	p.clock.markersSince = moldau.NoTimestamp
 	p.clock.emptySince = from.get(emptySinceEntry)
 	p.clock.advancedTo = from.get(advancedToEntry)
 	// Only a repartition topic has a Sink.
