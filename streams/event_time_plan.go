@@ -328,6 +328,7 @@ func (g *flowGraph) describeTime(sub *taskrunner.Subtopology, nodes []*node) {
 			op.MaxDelay = n.bufferGrace
 		}
 		op.DependsOnExpiry = g.dependsOnExpiry(n)
+		op.DelaysExpiry = n.holdsRecords() && slices.ContainsFunc(g.downstream(n), (*node).usesExpiringStore)
 		op.Watermark = g.watermarkInputs(g.nodesAwaitedByClock(n))
 		op.Lookups = g.independentLookups(n)
 		g.describeReaders(op, n)

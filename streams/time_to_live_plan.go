@@ -53,9 +53,11 @@ func (b *Builder) planExpiry() {
 }
 
 // hasTimeToLive reports whether n writes a table that has the TimeToLive option.
-func (n *node) hasTimeToLive() bool {
-	expires := func(s *storeSpec) bool { return s.timeToLive.length > 0 }
-	return n.deletesExpiredRows && slices.ContainsFunc(n.stores, expires)
+func (n *node) hasTimeToLive() bool { return n.deletesExpiredRows && n.usesExpiringStore() }
+
+// usesExpiringStore reports whether n reads or writes a store that has the TimeToLive option.
+func (n *node) usesExpiringStore() bool {
+	return slices.ContainsFunc(n.stores, func(s *storeSpec) bool { return s.timeToLive.length > 0 })
 }
 
 func (p expiryPlan) strongestEffect(nodes []*node) expiryEffect {

@@ -347,7 +347,7 @@ func (t *Task) finishRun(s *progressSnapshot) error {
 		awaitsLookups := op.DependsOnExpiry && goal == awaitingLookups
 		return !keepOpen && !awaitsInput && !awaitsLookups
 	}
-	if flush := t.nextFlush(s.run, mayFlush); flush != nil {
+	if flush := t.nextFlush(s, mayFlush); flush != nil {
 		return flush()
 	}
 	for _, p := range finishing {
@@ -358,18 +358,21 @@ func (t *Task) finishRun(s *progressSnapshot) error {
 
 // nextFlush returns a function that makes the first operator that may be flushed emit what it
 // holds, or nil if none holds anything.
-func (t *Task) nextFlush(run int64, mayFlush func(*OperatorTime) bool) (flush func() error) {
+func (t *Task) nextFlush(s *progressSnapshot, mayFlush func(*OperatorTime) bool) (flush func() error) {
 	first := math.MaxInt // the topological position of the best operator so far
 	isNext := func(op *OperatorTime) bool { return op.Index < first && mayFlush(op) }
 	for _, c := range t.clocks {
-		// Skip an operator that holds no records back or has seen none. c.high is its highest
-		// timestamp.
-		if c.onAdvance == nil || c.CloseAfter == nil || *c.high == moldau.NoTimestamp {
+		high := *c.high     // the operator's highest timestamp
+		if c.DelaysExpiry { // rows also expire by the newer records of other tasks
+			high = max(high, t.targetOf(c, s))
+		}
+		// Skip an operator that holds no records back or has seen none.
+		if c.onAdvance == nil || c.CloseAfter == nil || high == moldau.NoTimestamp {
 			continue
 		}
 		// end is the time at which the operator has emitted all that it holds. Its clock, c.now,
 		// runs behind the timestamps by c.lag.
-		end := *c.high - c.lag + c.CloseAfter(*c.high)
+		end := high - c.lag + c.CloseAfter(high)
 		if *c.now < end && isNext(c.OperatorTime) {
 			first = c.Index
 			flush = func() error { return t.advanceClock(c, end) }
@@ -380,10 +383,10 @@ func (t *Task) nextFlush(run int64, mayFlush func(*OperatorTime) bool) (flush fu
 	for _, a := range t.alarms {
 		op := t.sub.Operators[a.node]
 		onStreamTime := a.clock != nil
-		needsFlush := onStreamTime && a.Last != nil && a.flushedRun != run
+		needsFlush := onStreamTime && a.Last != nil && a.flushedRun != s.run
 		if needsFlush && isNext(op) {
 			first = op.Index
-			flush = func() error { return t.flushAlarm(a, run) }
+			flush = func() error { return t.flushAlarm(a, s.run) }
 		}
 	}
 	return flush

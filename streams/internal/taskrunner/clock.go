@@ -201,10 +201,7 @@ func (t *Task) advanceClocks(s *progressSnapshot) error {
 		c.watermark.passIdleLookups(c.OperatorTime, s)
 		t.followActiveReaders(c, s) // the store's deletions also wait for some readers unless they are idle
 		t.updateWatermarks()
-		target := c.watermark.time
-		if c.followsRecords() {
-			target = min(target, t.highestTimestamp(c, s))
-		}
+		target := t.targetOf(c, s)
 		if target == moldau.NoTimestamp {
 			continue
 		}
@@ -213,6 +210,14 @@ func (t *Task) advanceClocks(s *progressSnapshot) error {
 		}
 	}
 	return nil
+}
+
+// targetOf returns the time that the input of c has reached.
+func (t *Task) targetOf(c *Clock, s *progressSnapshot) moldau.Timestamp {
+	if c.followsRecords() {
+		return min(c.watermark.time, t.highestTimestamp(c, s))
+	}
+	return c.watermark.time
 }
 
 // highestTimestamp returns the limit of a clock that follows records, which is normally the highest

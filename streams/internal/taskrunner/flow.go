@@ -122,6 +122,8 @@ type OperatorTime struct {
 	HasDelayedLookups bool
 	// DependsOnExpiry is set if the operator deletes expired rows, or if its output depends on one that does.
 	DependsOnExpiry bool
+	// DelaysExpiry is set if the operator holds records on their way to a store with a time to live.
+	DelaysExpiry bool
 	// MaxDelay is the time by which the operator's output may trail its input.
 	MaxDelay moldau.Timestamp
 	// CloseAfter returns how far the watermark must pass high, the highest timestamp that the
