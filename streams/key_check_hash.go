@@ -13,6 +13,7 @@ import (
 type keyHashCheck struct {
 	task       *taskrunner.Task
 	topic      string
+	finding    string // the topics of a pattern share one, as they share their state
 	partitions int32
 	hashes     partitioning.Set // those that place all keys so far in the task's partition
 }
@@ -31,6 +32,7 @@ func newKeyHashCheck(t *taskrunner.Task, source *node, topic string) *keyHashChe
 	return &keyHashCheck{
 		task:       t,
 		topic:      topic,
+		finding:    "hashes that do not fit the keys of " + source.topic,
 		partitions: t.InputPartitions(topic),
 		hashes:     partitioning.AllHashes,
 	}
@@ -51,8 +53,16 @@ func (c *keyHashCheck) check(key []byte) {
 	if c.hashes == 0 || len(key) == 0 { // librdkafka treats an empty key as null
 		return
 	}
-	c.hashes = c.hashes.Placing(key, c.task.ID.Partition, c.partitions)
+	placing := c.hashes.Placing(key, c.task.ID.Partition, c.partitions)
+	if placing == c.hashes {
+		return
+	}
+	excluded, _ := c.task.Finding(c.finding)
+	c.hashes = placing &^ partitioning.Set(excluded)
 	if c.hashes != 0 {
+		// A task restores the highest value among its offsets, so the committed set must only grow.
+		// Without room for it, the check starts again after a restart.
+		c.task.TrySetFinding(c.finding, int64(partitioning.AllHashes&^c.hashes))
 		return
 	}
 	_, isReported := c.task.Shared().LoadOrStore(mixedHashes{c.topic}, true)

@@ -22,18 +22,25 @@ func (t *Task) Finding(name string) (value int64, ok bool) {
 
 // SetFinding commits a value, which must not be negative, with the task's next commit.
 func (t *Task) SetFinding(name string, value int64) {
+	if !t.TrySetFinding(name, value) {
+		t.Warn("offset metadata has no room for the result of a check, so a restart forgets it",
+			errors.New("split the sub-topology with Repartition"), "check", name)
+	}
+}
+
+// TrySetFinding is like SetFinding, but reports a lack of room instead of logging it.
+func (t *Task) TrySetFinding(name string, value int64) (hasRoom bool) {
 	entry := hashedEntry(findingEntryPrefix, name)
 	isOpening := t.budget == nil
 	if !isOpening && !t.budget.reserveOptional(entry) {
-		t.Warn("offset metadata has no room for the result of a check, so a restart forgets it",
-			errors.New("split the sub-topology with Repartition"), "check", name)
-		return
+		return false
 	}
 	*t.metadataEntry(entry) = moldau.Timestamp(value)
 	t.commitNeeded = true
 	if isOpening {
 		t.unusedEntries[entry] = true // makes it an optional entry
 	}
+	return true
 }
 
 // HasCommittedFinding reports whether any task with the store had committed a finding when the group's
