@@ -45,12 +45,14 @@ type Watermark struct {
 	// HeldBy is the partition that the watermark waits for, such as "orders-3". It is empty if all
 	// partitions are idle.
 	HeldBy string
+	// Upstream is the ID of the application that HeldBy waits for, if any.
+	Upstream string
 }
 
 func watermarksOf(i *taskrunner.Instance) []Watermark {
 	var all []Watermark
 	for _, w := range i.Watermarks() {
-		one := Watermark{Task: w.Task.String(), Operator: w.Operator}
+		one := Watermark{Task: w.Task.String(), Operator: w.Operator, Upstream: w.Upstream}
 		if w.Time != moldau.NoTimestamp {
 			one.Time = timeOf(w.Time)
 		}

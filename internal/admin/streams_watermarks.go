@@ -25,6 +25,9 @@ type OperatorWatermark struct {
 	// HeldBy is the partition that the watermark waits for, such as "orders-3". It is empty if all
 	// partitions are idle.
 	HeldBy string `json:"heldBy,omitempty"`
+	// Upstream is the ID of the application that HeldBy waits for, if any.
+	// It is known only if the caller may describe its group.
+	Upstream string `json:"upstream,omitempty"`
 	// Store is set if the operator has a generated name, and a store that the user has named. It is
 	// known only while the application runs.
 	Store string `json:"store,omitempty"`
@@ -38,6 +41,10 @@ const (
 	heldByEntryFormat    = "?%08x"
 )
 
+// holdingWriterEntry is in the offset of a partition that waits for an upstream application. Its
+// value is the CRC-32 of that application's ID.
+const holdingWriterEntry = "~g"
+
 // describeWatermarks returns the watermarks by operator and partition. It returns none if the offsets
 // cannot be read.
 func (cl *Client) describeWatermarks(ctx context.Context, a *Application) []OperatorWatermark {
@@ -48,10 +55,20 @@ func (cl *Client) describeWatermarks(ctx context.Context, a *Application) []Oper
 		topics[crc32.ChecksumIEEE([]byte(p.Topic))] = p.Topic
 	}
 	var all []OperatorWatermark
+	writers := make(map[string]uint32) // by partition, as in HeldBy
 	offsets.Each(func(o kadm.OffsetResponse) {
-		all = append(all, watermarksIn(parseOffsetEntries(o.Metadata), o.Partition, topics)...)
+		entries := parseOffsetEntries(o.Metadata)
+		all = append(all, watermarksIn(entries, o.Partition, topics)...)
+		if hash, ok := entries[holdingWriterEntry]; ok {
+			writers[fmt.Sprintf("%s-%d", o.Topic, o.Partition)] = uint32(hash)
+		}
 	})
+	var groups map[uint32]string
+	if len(writers) > 0 {
+		groups = cl.listGroupsByHash(ctx)
+	}
 	for n, w := range all {
+		all[n].Upstream = groups[writers[w.HeldBy]]
 		all[n].Store = a.Topology.storeOf(w.Operator)
 	}
 	compare := func(a, b OperatorWatermark) int {
@@ -60,6 +77,16 @@ func (cl *Client) describeWatermarks(ctx context.Context, a *Application) []Oper
 	slices.SortFunc(all, compare)
 	// A task commits the same entries with each of its inputs.
 	return slices.CompactFunc(all, func(a, b OperatorWatermark) bool { return compare(a, b) == 0 })
+}
+
+// listGroupsByHash returns the names of the groups by CRC-32, as far as they can be listed.
+func (cl *Client) listGroupsByHash(ctx context.Context) map[uint32]string {
+	listed, _ := cl.kadm.ListGroups(ctx)
+	names := make(map[uint32]string, len(listed))
+	for name := range listed {
+		names[crc32.ChecksumIEEE([]byte(name))] = name
+	}
+	return names
 }
 
 // watermarksIn returns the watermarks among the entries of one offset. topics has the names by CRC-32.

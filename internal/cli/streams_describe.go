@@ -117,6 +117,9 @@ func writeWatermarks(w io.Writer, watermarks []admin.OperatorWatermark) {
 			at = mark.Time.Format(time.RFC3339)
 		}
 		heldBy := cmp.Or(mark.HeldBy, "all input is idle")
+		if mark.Upstream != "" {
+			heldBy += " (application " + mark.Upstream + ")"
+		}
 		operator := mark.Operator
 		if mark.Store != "" {
 			operator += " (" + mark.Store + ")"

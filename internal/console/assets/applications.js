@@ -66,6 +66,7 @@ export function applicationPage(page) {
       numeric('Partition', (w) => w.partition),
       { name: 'Watermark', value: (w) => w.time ?? '', cell: (w) => (w.time ? time(w.time) : '–') },
       { name: 'Held back by', value: (w) => w.heldBy ?? '–' },
+      { name: 'Upstream application', value: (w) => w.upstream ?? '–' },
     ],
   });
   page.setHeader({ title: name, parent: ['applications', 'Streams applications'], status });

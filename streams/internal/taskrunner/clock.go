@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"slices"
+	"sync/atomic"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/saturate"
@@ -26,6 +27,7 @@ type Clock struct {
 	now       *moldau.Timestamp // the time; like high, it points into the task's offset metadata
 	high      *moldau.Timestamp // the highest timestamp that the operator has seen
 	watermark watermark
+	latest    *atomic.Pointer[progressSnapshot] // the last poll, which tells the origin of a jump
 	// readers delays the deletion of expired entries from the operator's store until the joins and
 	// processors that read the store have passed them. It is nil if there are none.
 	readers   *readerTime
@@ -49,6 +51,7 @@ func (t *Task) Clock(node, name string, lag moldau.Timestamp) *Clock {
 		lag:          lag,
 		now:          t.metadataEntry(name),
 		watermark:    watermark{time: moldau.NoTimestamp},
+		latest:       &t.worker.instance.poller.latest,
 		backlog:      backlog{from: maxTimestamp},
 	}
 	c.mayGetLoweredTimestamps = len(c.Processors) > 0 // the user's processors upstream

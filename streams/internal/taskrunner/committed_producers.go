@@ -79,6 +79,7 @@ func (t *Task) fitProducerEntries(p *inputPartition) {
 		t.Warn("offset metadata cannot list the idle writers of a topic", errTooManyIdleWriters, "topic", p.queue.Topic)
 	}
 	p.clock.omitsAbsentWriters = lacksRoom
+	p.clock.omitsHoldingWriter = absentBytes+entryBytes(holdingWriterEntry) > room
 	omitted := p.clock.omittedWriters()
 	if omitted == 0 || p.clock.loggedOmitted {
 		return

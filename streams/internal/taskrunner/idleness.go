@@ -18,7 +18,6 @@ func (s *progressSnapshot) markIdlePartitions(previous *progressSnapshot, config
 	if previous != nil {
 		s.trackUpstreamAdvances(previous, config)
 	}
-	timedOut := make(map[moldau.TopicPartition]bool, len(s.partitions))
 	activeTopics := make(map[string]bool)
 	for id := range s.inputPartitions() {
 		var before partitionProgress
@@ -27,16 +26,16 @@ func (s *progressSnapshot) markIdlePartitions(previous *progressSnapshot, config
 		}
 		p := s.partitions[id]
 		s.measureQuietTime(&p, before)
+		p.hasTimedOut = p.hasCaughtUp(before) && p.quiet >= config.IdleTimeout
 		s.partitions[id] = p
-		timedOut[id] = p.hasCaughtUp(before) && p.quiet >= config.IdleTimeout
-		activeTopics[id.Topic] = activeTopics[id.Topic] || !timedOut[id]
+		activeTopics[id.Topic] = activeTopics[id.Topic] || !p.hasTimedOut
 	}
 	s.liftUpstreamLimits(activeTopics)
 	for id, source := range s.inputPartitions() {
 		p := s.partitions[id]
 		isAwaited, limit := s.awaitsUpstream(p, source)
-		p.idle = timedOut[id] && !isAwaited
-		p.upstreamLimit = min(limit, s.absentWritersLimit(p))
+		p.idle = p.hasTimedOut && !isAwaited
+		p.upstreamLimit = min(limit, s.absentWritersLimit(p).at)
 		p.upstreamEnd = moldau.NoTimestamp
 		// A bounded run stops at the end of the input that existed when it started. Unless it
 		// must keep the last windows open, it expects no more records from there.
@@ -102,7 +101,7 @@ func (s *progressSnapshot) upstreamLimitOf(partitions []moldau.TopicPartition) i
 	for _, id := range partitions {
 		p := s.partitions[id]
 		if p.upstreamLimit < lowest.watermark {
-			lowest = inputWatermark{watermark: p.upstreamLimit, heldBy: id}
+			lowest = inputWatermark{watermark: p.upstreamLimit, heldBy: id, origin: id}
 		}
 	}
 	return lowest

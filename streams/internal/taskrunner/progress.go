@@ -68,6 +68,8 @@ type partitionProgress struct {
 	advancedTo moldau.Timestamp // the watermark that Config.AdvanceWhenIdle had reached by then
 	quiet      time.Duration    // how long it has had no records, including before a bounded run
 	idle       bool             // it has ended or timed out, and does not hold back the watermark
+	// hasTimedOut is set if it is idle, or would be without the applications that write it.
+	hasTimedOut bool
 	// upstreamLimit bounds the watermark even while the partition is idle: an application that writes it has
 	// got only that far. It is maxTimestamp if there is no such bound.
 	upstreamLimit moldau.Timestamp

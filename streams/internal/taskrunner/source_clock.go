@@ -36,6 +36,9 @@ type sourceClock struct {
 	heldAt         moldau.Timestamp
 	loggedOmitted  bool // a commit without room for all producers has been reported
 	loggedLongName bool // so has a writer whose name is too long
+	// holdingWriterHash is the value of holdingWriterEntry, or 0.
+	holdingWriterHash  uint32
+	omitsHoldingWriter bool // the next commit has no room for it
 	// batchStart is the base offset of the current batch. hasBatchStart is set once the record with
 	// that offset has been read. Compaction may have removed it.
 	batchStart    moldau.Offset
@@ -274,6 +277,7 @@ func (t *Task) followSource(p *inputPartition, s, caughtUp *progressSnapshot) {
 		t.advanceAbsentWriters(p, caughtUp)
 	}
 	t.followTopicWriters(p, s)
+	t.reportHoldingWriter(p, s)
 }
 
 // The entries in the offset metadata of a partition of an input topic. They hold its
@@ -305,6 +309,9 @@ func (p *inputPartition) addClockEntries(to entries) {
 	if !p.clock.omitsAbsentWriters {
 		maps.Copy(to, p.clock.absentWriters)
 		maps.Copy(to, p.clock.producerDetails())
+	}
+	if p.clock.holdingWriterHash != 0 && !p.clock.omitsHoldingWriter {
+		to[holdingWriterEntry] = moldau.Timestamp(p.clock.holdingWriterHash)
 	}
 	if p.readsAppendTime() {
 		to[appendTimeEntry] = 0 // only its presence counts
@@ -355,6 +362,7 @@ func (t *Task) restoreClock(p *inputPartition, from entries) {
 	p.restoreProducers(from, now)
 	times := committedTimes(from, p.time)
 	p.clock.unknownWriters = int(from[omittedWritersEntry])
+	p.clock.holdingWriterHash = uint32(from[holdingWriterEntry])
 	p.clock.heldAt = times.confirmed
 	if len(p.clock.producers) == 0 && times.jump != moldau.NoTimestamp {
 		seenAt := now

@@ -37,6 +37,8 @@ type inputWatermark struct {
 	// heldBy is the partition with the lowest time among those that are not idle. It is zero if all
 	// are idle.
 	heldBy moldau.TopicPartition
+	// origin is the partition from whose time the watermark derives, even if that is idle.
+	origin moldau.TopicPartition
 }
 
 func (w inputWatermark) isIdle() bool { return w.heldBy.Topic == "" }
@@ -136,17 +138,17 @@ func (s *progressSnapshot) sourceWatermarkOf(source trackedSource, config *Confi
 // if all are idle.
 func (s *progressSnapshot) watermarkOf(partitions []moldau.TopicPartition, config *Config) inputWatermark {
 	active := inputWatermark{watermark: maxTimestamp}
-	highest := moldau.NoTimestamp
+	highest := inputWatermark{watermark: moldau.NoTimestamp}
 	for _, id := range partitions {
 		p := s.partitions[id]
 		at, _ := p.eventTime(s.futureThreshold)
 		if !p.idle && at < active.watermark {
-			active = inputWatermark{watermark: at, heldBy: id}
+			active = inputWatermark{watermark: at, heldBy: id, origin: id}
 		}
-		highest = max(highest, at)
+		highest = highest.atLeast(inputWatermark{watermark: at, origin: id})
 	}
 	if active.isIdle() {
-		return inputWatermark{watermark: highest}
+		return highest
 	}
 	if jump, ok := s.commonJump(partitions); ok && !config.exceedsMaxLead(active.watermark, jump) {
 		active.watermark = jump
@@ -182,8 +184,8 @@ func (s *progressSnapshot) commonJump(partitions []moldau.TopicPartition) (molda
 // records. A jump beyond Config.MaxTimestampLead counts only once the input has been quiet for as
 // long as the jump exceeds that limit. A producer that resumes after such a pause has advanced
 // about as far.
-func (s *progressSnapshot) idleJump(partitions []moldau.TopicPartition, from moldau.Timestamp,
-	config *Config) moldau.Timestamp {
+func (s *progressSnapshot) idleJump(partitions []moldau.TopicPartition, from inputWatermark,
+	config *Config) inputWatermark {
 	quiet := time.Duration(math.MaxInt64)
 	for _, id := range partitions {
 		quiet = min(quiet, s.partitions[id].quiet)
@@ -199,8 +201,8 @@ func (s *progressSnapshot) idleJump(partitions []moldau.TopicPartition, from mol
 	highest := from
 	for _, id := range partitions {
 		_, jump := s.partitions[id].eventTime(futureThreshold)
-		if !config.exceedsMaxLead(from, jump-waited) {
-			highest = max(highest, jump)
+		if !config.exceedsMaxLead(from.watermark, jump-waited) {
+			highest = highest.atLeast(inputWatermark{watermark: jump, origin: id})
 		}
 	}
 	return highest
@@ -214,9 +216,9 @@ func (s *progressSnapshot) groupProgressOf(partitions []moldau.TopicPartition, c
 	g.idleLimit = moldau.NoTimestamp
 	if g.isIdle() {
 		g.idleLimit = limit.watermark
-		g.watermark = s.idleJump(partitions, g.watermark, config)
+		g.inputWatermark = s.idleJump(partitions, g.inputWatermark, config)
 		for _, id := range partitions {
-			g.watermark = max(g.watermark, s.partitions[id].upstreamEnd)
+			g.inputWatermark = g.atLeast(inputWatermark{watermark: s.partitions[id].upstreamEnd, origin: id})
 		}
 	}
 	g.inputWatermark = g.atMost(limit)

@@ -43,6 +43,8 @@ type topicWriters struct {
 	remembered    entries               // those of inactiveWriterEntry in the offsets
 	awaitsSearch  bool
 	hasSearched   bool // a search has succeeded
+
+	byDeadLetterName map[string]string // as in searchResult
 }
 
 func newTopicWriters() topicWriters {
@@ -142,6 +144,7 @@ func (w *writerSearch) addFoundWriters(to map[string]topicWriters, now time.Time
 		}
 		writers.awaitsSearch = w.holds(topic, now)
 		writers.hasSearched = w.hasSearched(topic)
+		writers.byDeadLetterName = w.byDeadLetterName
 		to[topic] = writers
 	}
 }
@@ -157,16 +160,16 @@ func (s *progressSnapshot) outlookOf(sink upstreamSink, isActive bool) (from mol
 }
 
 // absentWritersLimit returns the limit of step 3 for a partition, or maxTimestamp.
-func (s *progressSnapshot) absentWritersLimit(p partitionProgress) moldau.Timestamp {
+func (s *progressSnapshot) absentWritersLimit(p partitionProgress) writerLimit {
 	if _, hasAppendTime := p.entries[appendTimeEntry]; hasAppendTime {
-		return maxTimestamp
+		return writerLimit{at: maxTimestamp}
 	}
 	writers := s.writers[p.Topic]
 	if writers.awaitsSearch {
-		return moldau.NoTimestamp
+		return writerLimit{at: moldau.NoTimestamp}
 	}
 	_, lacksRoom := p.entries[omittedWritersEntry]
-	limit := maxTimestamp
+	limit := writerLimit{at: maxTimestamp}
 	for sink, isActive := range writers.sinks {
 		if _, isProducer := p.entries[producerEntryPrefix+sink.String()]; isProducer {
 			continue
@@ -174,19 +177,20 @@ func (s *progressSnapshot) absentWritersLimit(p partitionProgress) moldau.Timest
 		from, isExpected := s.outlookOf(sink, isActive)
 		reached, hasEntry := p.entries[absentWriterEntry(sink.String())]
 		if !hasEntry && !lacksRoom { // its records may be further on in the partition
-			return moldau.NoTimestamp
+			limit.lowerTo(moldau.NoTimestamp, sink.application)
+			continue
 		}
 		if !hasEntry {
 			reached = from
 		}
 		if isExpected || from > reached {
-			limit = min(limit, reached)
+			limit.lowerTo(reached, sink.application)
 		}
 	}
 	for name := range writers.ofDeadLetters {
-		limit = min(limit, s.backlogTime(name))
+		limit.lowerTo(s.backlogTime(name), writers.byDeadLetterName[name])
 		if reached, hasEntry := p.entries[absentWriterEntry(name)]; hasEntry {
-			limit = min(limit, reached)
+			limit.lowerTo(reached, writers.byDeadLetterName[name])
 		}
 	}
 	return limit

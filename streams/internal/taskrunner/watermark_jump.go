@@ -2,6 +2,7 @@ package taskrunner
 
 import (
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -19,7 +20,10 @@ const (
 )
 
 // clockJump is a large step of a Clock.
-type clockJump struct{ from, to moldau.Timestamp }
+type clockJump struct {
+	from, to moldau.Timestamp
+	origin   moldau.TopicPartition // the input partition whose time it has moved to; zero if unknown
+}
 
 func (j clockJump) covers(at moldau.Timestamp) bool { return j.from <= at && at < j.to }
 
@@ -36,8 +40,21 @@ func (c *Clock) moveTo(now moldau.Timestamp) {
 	isLarge := now-before >= minReportedJump && before != moldau.NoTimestamp
 	isFarPastLastJump := now-c.jump.to >= c.jump.to-c.jump.from
 	if isLarge && isFarPastLastJump {
-		c.jump = clockJump{from: before, to: now}
+		c.jump = clockJump{from: before, to: now, origin: c.watermark.origin(c.latest.Load())}
 	}
+}
+
+// origin returns the input partition from whose time w derives, or zero. s may be nil.
+func (w *watermark) origin(s *progressSnapshot) moldau.TopicPartition {
+	if s == nil || len(w.inputs) == 0 {
+		return moldau.TopicPartition{}
+	}
+	p := w.slowestInput()
+	ofSource := s.sourceWatermarks[p.source.Flow]
+	if !p.source.Internal && p.watermark > ofSource.watermark { // it has not waited for the poll
+		return p.queue.TopicPartition
+	}
+	return ofSource.origin
 }
 
 // errWatermarkJump lists the remedies. Late is a method of the streams and tables of package
@@ -57,7 +74,16 @@ func (d *DropCounters) logJump(c *Clock) {
 	if !d.nextJumpLog.CompareAndSwap(next, int64(t.worker.now+jumpLogInterval)) {
 		return
 	}
-	t.worker.instance.log("records are late because the watermark jumped over them", errWatermarkJump,
-		"operator", d.node, "task", t.ID, "watermark_before", formatTime(c.jump.from+c.lag),
-		"watermark_after", formatTime(c.jump.to+c.lag), "timestamp", formatTime(t.In.Time))
+	attrs := []any{
+		"operator", d.node,
+		"task", t.ID,
+		"watermark_before", formatTime(c.jump.from + c.lag),
+		"watermark_after", formatTime(c.jump.to + c.lag),
+		"timestamp", formatTime(t.In.Time),
+	}
+	attrs = append(attrs, inputAttrs(t.In)...)
+	if origin := c.jump.origin; origin.Topic != "" {
+		attrs = append(attrs, "advanced_by", fmt.Sprintf("%s-%d", origin.Topic, origin.Partition))
+	}
+	t.worker.instance.log("records are late because the watermark jumped over them", errWatermarkJump, attrs...)
 }

@@ -19,6 +19,8 @@ type OperatorWatermark struct {
 	Time     moldau.Timestamp // NoTimestamp while it is unknown
 	// HeldBy is the partition that holds the watermark back. It is zero if all input is idle.
 	HeldBy moldau.TopicPartition
+	// Upstream is the ID of the application that HeldBy waits for, if any.
+	Upstream string
 }
 
 // watermarkBoard has the watermarks of an instance's open tasks, for other goroutines.
@@ -63,11 +65,13 @@ func (t *Task) reportWatermarks(s *progressSnapshot) {
 		name := c.reportedName()
 		isReported := slices.ContainsFunc(all, func(w OperatorWatermark) bool { return w.Operator == name })
 		if !isReported { // an operator may have several clocks
+			heldBy := c.watermark.heldBy(s)
 			all = append(all, OperatorWatermark{
 				Task:     t.ID,
 				Operator: name,
 				Time:     c.reportedWatermark(),
-				HeldBy:   c.watermark.heldBy(s),
+				HeldBy:   heldBy,
+				Upstream: s.holdingWriter(heldBy),
 			})
 		}
 	}

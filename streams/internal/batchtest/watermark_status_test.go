@@ -1,0 +1,62 @@
+package batchtest
+
+import (
+	"hash/crc32"
+	"strings"
+	"testing"
+
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+)
+
+// expectUpstream checks the application that the status and the offsets name.
+func (r textRun) expectUpstream(want string) {
+	r.t.Helper()
+	if got := r.instances[0].runner.Watermarks()[0].Upstream; got != want {
+		r.t.Errorf("the watermark waits for %q, want %q", got, want)
+	}
+	committed := max(0, r.committedTime("~g").UnixMilli())
+	if committed != int64(crc32.ChecksumIEEE([]byte(want))) {
+		r.t.Errorf("the offsets have the hash %x, want that of %q", committed, want)
+	}
+}
+
+func TestStatusNamesTheWriterThatHoldsTheWatermark(t *testing.T) {
+	t.Parallel()
+	for _, hasWritten := range []bool{false, true} {
+		r := newTextRun(t, 1)
+		busy := r.startWriter("busy")
+		stopped := r.startWriter("stopped")
+		stopped.settle()
+		r.startLogged()
+		if hasWritten {
+			r.feed(stopped, 0, 1)
+		}
+		r.putRange("stopped", 2, 3, "a")
+		r.feed(busy, 2, 5)
+		r.expectUpstream("stopped")
+		stopped.advance(idleTimeout)
+		r.advance(idleTimeout)
+		r.advance(idleTimeout)
+		r.expectUpstream("")
+	}
+}
+
+func TestJumpWarningNamesBothPartitions(t *testing.T) {
+	forEachGrouping(t, func(t *testing.T, plan *taskrunner.Plan) {
+		r := newTextRun(t, 3)
+		config := textConfig()
+		log := captureLog(&config)
+		r.start(1, plan, config)
+		r.put("in", 2, minute(0), "a")
+		r.advance(idleTimeout)
+		r.put("in", 1, minute(30), "b")
+		r.advance(idleTimeout)
+		r.put("in", 2, minute(1), "a")
+		r.settle()
+		_, warning, _ := strings.Cut(log.String(), "the watermark jumped")
+		warning, _, _ = strings.Cut(warning, "\n")
+		if !strings.Contains(warning, "advanced_by=in-1") || !strings.Contains(warning, " partition=") {
+			t.Errorf("the warning is %q", warning)
+		}
+	})
+}
