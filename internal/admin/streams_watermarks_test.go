@@ -21,7 +21,7 @@ func TestWatermarksInOffsetMetadata(t *testing.T) {
 		entries := parseOffsetEntries(base64.StdEncoding.EncodeToString(b))
 		return fmt.Sprint(watermarksIn(entries, 1, map[uint32]string{topic: "orders"}))
 	}
-	got, want := describe(b), "[{count 1 1970-01-01 00:01:00 +0000 UTC orders-3 }]"
+	got, want := describe(b), "[{count 1 1970-01-01 00:01:00 +0000 UTC orders-3  }]"
 	if got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}

@@ -50,3 +50,54 @@ func TestStreamsDescribeNamesTheStoreOfAnOperator(t *testing.T) {
 		return strings.Contains(s.run("", "streams", "describe", name).stdout, "KSTREAM-AGGREGATE-0000000001 (clicks)")
 	})
 }
+
+func TestStreamsDescribeNamesTheUpstreamApplication(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for rebalances")
+	}
+	s, topic := brokerShell(t)
+	catchUp := func(name string, b *streams.Builder) {
+		topology, err := b.Build()
+		if err != nil {
+			t.Fatal(err)
+		}
+		app, err := streams.New(topology, streams.Config{
+			ApplicationID: name,
+			Brokers:       []string{strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")},
+			IdleTimeout:   time.Hour,
+			Logger:        slog.New(slog.DiscardHandler),
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := app.CatchUp(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	remove := func(name string) {
+		s.mustRun("", "streams", "reset", name, "--force")
+		s.mustRun("", "group", "delete", name)
+	}
+	copies := topic + "-copies"
+	s.mustRun("", "topic", "create", topic, "-p", "1")
+	s.mustRun("", "topic", "create", copies, "-p", "1")
+	s.mustRun("a:\n", "produce", topic, "-K", ":")
+
+	writer := "copying-" + topic
+	b := streams.NewBuilder()
+	streams.Source(b, topic, serde.String, serde.String).To(copies)
+	catchUp(writer, b)
+	defer remove(writer)
+
+	reader := "counting-" + topic
+	b = streams.NewBuilder()
+	grouped := streams.Source(b, copies, serde.String, serde.String).GroupByKey()
+	streams.CountWindows(grouped, streams.Tumbling(time.Minute))
+	catchUp(reader, b)
+	defer remove(reader)
+
+	want := copies + "-0 (application " + writer + ")"
+	if got := s.mustRun("", "streams", "describe", reader); !strings.Contains(got, want) {
+		t.Errorf("the description lacks %q:\n%s", want, got)
+	}
+}
