@@ -22,38 +22,15 @@ import (
 // timestamps a copy must not overtake its original, or a stream could find its own update in a
 // table. A Flow describes a source to the runtime.
 
-// detourRules is a version of the rules that say which detours are possible. An application cannot start
-// if it loses a detour that has records. Build therefore applies the versions in order, each to the
-// sub-topologies that still take turns.
-type detourRules int
-
-const (
-	// basicDetourRules gives each detour its own topic.
-	basicDetourRules detourRules = iota + 1
-	// sharedDetourRules adds shared topics, stream-stream joins, and processors before the branches.
-	sharedDetourRules
-	// currentDetourRules adds standard types such as time.Time, and processors behind shared topics.
-	currentDetourRules
-)
-
-// addDetours adds detours to each sub-topology that then no longer takes turns.
+// addDetours adds detours to each sub-topology in which they end the turns, and keep the results.
 func (b *Builder) addDetours() {
-	basic := b.possibleDetours(basicDetourRules)
-	b.addSuitableDetours(withSeparateTopics(b.omitUselessDetours(basic)))
-
-	// The later attempts prefer the upstream detours. They can more often share a topic, and fewer
-	// operators precede them that could make them unsuitable.
-	for _, rules := range []detourRules{sharedDetourRules, currentDetourRules} {
-		downstreamFirst := b.possibleDetours(rules)
-		slices.Reverse(downstreamFirst)
-		useful := b.omitUselessDetours(downstreamFirst)
-		slices.Reverse(useful)
-		b.addSuitableDetours(b.withSharedTopics(useful))
-	}
-}
-
-// addSuitableDetours adds the groups of each sub-topology in which they end the turns, and keep the results.
-func (b *Builder) addSuitableDetours(groups []detourGroup) {
+	// The upstream detours are preferred. They can more often share a topic, and fewer operators
+	// precede them that could make them unsuitable.
+	downstreamFirst := b.possibleDetours()
+	slices.Reverse(downstreamFirst)
+	useful := b.omitUselessDetours(downstreamFirst)
+	slices.Reverse(useful)
+	groups := b.withSharedTopics(useful)
 	if len(groups) == 0 {
 		return
 	}
@@ -81,24 +58,22 @@ func (b *Builder) whyUnsuitable(groups []detourGroup) map[*node]string {
 		report(source, whyInvalidTopic(source.topic))
 		report(source, g.whyOrderChanges(source))
 	}
-	if len(groups) > 0 && groups[0][0].rules != basicDetourRules {
-		for _, source := range g.sources {
-			if g.changesTies(source, before) {
-				report(source, fmt.Sprintf("a detour would change the order of %s and another input at equal "+
-					"timestamps: %s", source.topic, directBranchRemedy))
-			}
+	for _, source := range g.sources {
+		if g.changesTies(source, before) {
+			report(source, fmt.Sprintf("a detour would change the order of %s and its table at equal "+
+				"timestamps: %s", source.topic, directBranchRemedy))
 		}
-		// An asynchronous operator must neither lose its concurrency, nor gain some that a timer would notice.
-		areSynchronous := synchronousNodes(g.nodes)
-		for _, n := range g.nodes {
-			if slices.Contains(wereSynchronous, n) != slices.Contains(areSynchronous, n) {
-				report(n, "a detour would change whether the calls of "+n.name+" overlap: "+directBranchRemedy)
-			}
+	}
+	// An asynchronous operator must neither lose its concurrency, nor gain some that a timer would notice.
+	areSynchronous := synchronousNodes(g.nodes)
+	for _, n := range g.nodes {
+		if slices.Contains(wereSynchronous, n) != slices.Contains(areSynchronous, n) {
+			report(n, "a detour would change whether the calls of "+n.name+" overlap: "+directBranchRemedy)
 		}
-		for _, n := range b.targetsOfConflictingDetours(groups) {
-			report(n, "the detour before "+n.name+" would share its name or its schema subject with another: "+
-				"name operators and stores differently, and give the branches the same serdes")
-		}
+	}
+	for _, n := range b.targetsOfConflictingDetours(groups) {
+		report(n, "the detour before "+n.name+" would share its name or its schema subject with another: "+
+			"name operators and stores differently, and give the branches the same serdes")
 	}
 	causes := make(map[*node]string)
 	for _, n := range g.nodes {
@@ -157,25 +132,18 @@ func (b *Builder) withSharedTopics(detours []*detour) (groups []detourGroup) {
 }
 
 // possibleDetours returns the offeredDetours that can carry their records.
-func (b *Builder) possibleDetours(rules detourRules) []*detour {
+func (b *Builder) possibleDetours() []*detour {
 	g := newWaitGraph(splitSubtopologies(b.nodes))
-	return slices.DeleteFunc(g.offeredDetours(rules), func(d *detour) bool {
-		needsLaterRules := rules == basicDetourRules && d.to.startsStreamJoin
-		return needsLaterRules || g.whyImpossible(d) != ""
-	})
+	return slices.DeleteFunc(g.offeredDetours(), func(d *detour) bool { return g.whyImpossible(d) != "" })
 }
 
-// offeredDetours returns the detours that the sub-topologies with turns offer, and sets their rules. The
-// upstream ones come first.
-func (g *flowGraph) offeredDetours(rules detourRules) (offered []*detour) {
+// offeredDetours returns the detours that the sub-topologies with turns offer, upstream ones first.
+func (g *flowGraph) offeredDetours() (offered []*detour) {
 	takingTurns := filterNodes(g.sources, g.takesTurns)
 	for _, n := range g.nodes {
 		if slices.ContainsFunc(takingTurns, func(source *node) bool { return g.subOf[source] == g.subOf[n] }) {
 			offered = append(offered, n.offeredDetours...)
 		}
-	}
-	for _, d := range offered {
-		d.rules = rules
 	}
 	return offered
 }
@@ -263,8 +231,8 @@ func (g *flowGraph) mergesWithOwnOrigin(source *node) bool {
 	return sharesNode(reachable(beforeDetour, source), reachable(beforeDetour, g.inOrderWith[source]...))
 }
 
-// changesTies reports whether a record of source and one of another source have another order at equal
-// timestamps than in before, which is the graph without the new detours.
+// changesTies reports whether a record of source and an update of a table that it looks up have another
+// order at equal timestamps than in before, which is the graph without the new detours.
 func (g *flowGraph) changesTies(source *node, before *flowGraph) bool {
 	isNew := func(n *node) bool { return before.flows[n] == nil }
 	feedersIfNew := func(n *node) []*node {
@@ -274,7 +242,8 @@ func (g *flowGraph) changesTies(source *node, before *flowGraph) bool {
 		return g.sourcesFeeding(n)
 	}
 	origins := func(n *node) []*node { return slices.DeleteFunc(reachable(feedersIfNew, n), isNew) }
-	for _, peer := range g.inOrderWith[source] {
+	isOfTable := func(peer *node) bool { return g.looksUpDirectly(source, peer) }
+	for _, peer := range filterNodes(g.inOrderWith[source], isOfTable) {
 		isFirst := g.flows[source].Rank < g.flows[peer].Rank
 		for _, own := range origins(source) {
 			for _, other := range origins(peer) {
@@ -291,9 +260,6 @@ func (g *flowGraph) changesTies(source *node, before *flowGraph) bool {
 // whyOrderChanges returns why the detour source would change when records are processed, or "".
 func (g *flowGraph) whyOrderChanges(source *node) string {
 	before := ancestorsInTask(source.detourFrom...)
-	if source.detourRules == basicDetourRules && hasProcessor(slices.Concat(before, g.pathsOfCopies(source))) {
-		return "a processor precedes a branch" // the next attempt considers it again
-	}
 	// A record that a timer or a clock emits has no input record. Behind a detour it would be an
 	// input record itself, which changes the time by which its reads find rows expired, and whether
 	// they count as late.
@@ -348,7 +314,7 @@ func (g *flowGraph) letsTimersSplitRecords(detour *node) bool {
 	}
 	if hasProcessor(descendantsInTask(detour)) {
 		// The task postpones all its timers until each branch has got the record; see docs/adr/0090.
-		return detour.detourRules < currentDetourRules
+		return false
 	}
 	forwardsInTask := func(n *node) bool { return n.timersMayForward && g.subOf[n] == g.subOf[detour] }
 	return slices.ContainsFunc(g.nodes, forwardsInTask)

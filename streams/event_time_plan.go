@@ -61,7 +61,6 @@ func newWaitGraph(subs [][]*node) *flowGraph {
 				Topic:              n.topic,
 				ExtractsTimestamps: n.sourceSettings.extractTime != nil,
 				IsDetour:           n.isDetour(),
-				IsBasicDetour:      n.detourRules == basicDetourRules,
 			}
 		}
 	}
@@ -243,12 +242,12 @@ func (g *flowGraph) rankSources() {
 		}
 		g.flows[n].Rank = len(ranked)
 		ranked = append(ranked, n)
-		// A detour takes the place of its feeders. The basic ones keep the ranks that they always had.
+		// A detour takes the place of its feeders.
 		isUnranked := func(feeder *node) bool { return !slices.Contains(ranked, feeder) }
 		for _, detour := range filterNodes(g.sources, (*node).isDetour) {
 			feeders := g.sourcesFeeding(detour)
 			followsN := slices.Contains(feeders, n) && !slices.ContainsFunc(feeders, isUnranked)
-			if followsN && detour.detourRules != basicDetourRules {
+			if followsN {
 				visit(detour)
 			}
 		}

@@ -102,11 +102,10 @@ type node struct {
 	// read only after a commit, so to keep timestamp order each direct record would wait for one.
 	// With a detour, the task writes both topics without waiting, and merges them when it reads
 	// them back.
-	offeredDetours       []*detour   // for its inputs; Build adds those that are needed
-	parentsBeforeDetours []*node     // nil unless Build has added one of those
-	detourFrom           []*node     // for the source of a detour, the nodes whose records it continues
-	detourRules          detourRules // for the source of a detour, those by which it was chosen
-	turnCause            string      // for a source that still takes turns, why it does
+	offeredDetours       []*detour // for its inputs; Build adds those that are needed
+	parentsBeforeDetours []*node   // nil unless Build has added one of those
+	detourFrom           []*node   // for the source of a detour, the nodes whose records it continues
+	turnCause            string    // for a source that still takes turns, why it does
 }
 
 // aggregatesWindows reports whether n is a windowed aggregation or a TopNWindows.

@@ -17,9 +17,8 @@ import (
 // its predecessor, and that takes a commit. With a detour, the task writes both topics without
 // waiting, and merges them by timestamp. Build decides which inputs get one; see docs/adr/0074.
 type detour struct {
-	name     string      // starts the names of its nodes and its topic
-	from, to *node       // the edge of the graph that it replaces
-	rules    detourRules // by which Build considers or has chosen it
+	name     string // starts the names of its nodes and its topic
+	from, to *node  // the edge of the graph that it replaces
 	// findLostType returns the type of the keys or values if no serde carries them unchanged, and the
 	// method that declares one. It may call the serdes.
 	findLostType func() (lost reflect.Type, method string)
@@ -59,9 +58,9 @@ func (s Stream[K, V]) detourOfLastChild() *detour {
 	isValueSerdeDeclared := s.values != nil
 	d.findLostType = func() (reflect.Type, string) {
 		switch {
-		case keys == nil || !survivesRoundTrip(keys, isKeySerdeDeclared, d.rules):
+		case keys == nil || !survivesRoundTrip(keys, isKeySerdeDeclared):
 			return reflect.TypeFor[K](), "WithKeySerde"
-		case values == nil || !survivesRoundTrip(values, isValueSerdeDeclared, d.rules):
+		case values == nil || !survivesRoundTrip(values, isValueSerdeDeclared):
 			return reflect.TypeFor[V](), "WithValueSerde"
 		}
 		return nil, ""
@@ -183,7 +182,6 @@ func (detours detourGroup) add(b *Builder) {
 func (detours detourGroup) replaceEdges(sinks []*node, source *node) {
 	source.topic = detours.topic()
 	source.hasInternalTopic = true
-	source.detourRules = detours[0].rules
 	for i, d := range detours {
 		sinks[i].topic = source.topic
 		sinks[i].hasInternalTopic = true

@@ -92,13 +92,9 @@ func (s *locationRestoringSerde[T]) Decode(b []byte) (T, error) {
 
 // survivesRoundTrip reports whether values can be expected to survive a round trip through s.
 // isDeclared is set if the user has chosen s for the stream, and not just JSON as the default.
-func survivesRoundTrip[T any](s serde.Serde[T], isDeclared bool, rules detourRules) bool {
+func survivesRoundTrip[T any](s serde.Serde[T], isDeclared bool) bool {
 	if _, isJSON := s.(typeChecker); isJSON { // serde.JSON implements that interface
-		check := jsonRoundTrip{
-			trustsMarshalers:    isDeclared,
-			trustsStandardTypes: rules >= currentDetourRules,
-			seen:                make(map[jsonVisit]bool),
-		}
+		check := jsonRoundTrip{trustsMarshalers: isDeclared, seen: make(map[jsonVisit]bool)}
 		return check.keeps(reflect.TypeFor[T](), false /* isAddressable */)
 	}
 	// A serde whose encoding depends on its topic may need a schema registry, and the topology must not
@@ -128,9 +124,8 @@ func emptyValue[T any]() (v T) {
 // jsonRoundTrip finds out whether encoding/json restores all the data of a type.
 type jsonRoundTrip struct {
 	// trustsMarshalers accepts the types that encode and decode themselves. They may lose data.
-	trustsMarshalers    bool
-	trustsStandardTypes bool               // accepts those for which isLosslessStandardType is true
-	seen                map[jsonVisit]bool // ends the recursion of a recursive type
+	trustsMarshalers bool
+	seen             map[jsonVisit]bool // ends the recursion of a recursive type
 }
 
 // jsonVisit is a type that jsonRoundTrip has reached. Its encoding depends on both fields.
@@ -153,7 +148,7 @@ func (j jsonRoundTrip) keeps(t reflect.Type, isAddressable bool) bool {
 	}
 	decodesItself := implements[json.Unmarshaler](t) || implements[encoding.TextUnmarshaler](t)
 	if encodesItself || decodesItself {
-		isTrusted := j.trustsMarshalers || (j.trustsStandardTypes && isLosslessStandardType(t))
+		isTrusted := j.trustsMarshalers || isLosslessStandardType(t)
 		return isTrusted && encodesItself && decodesItself
 	}
 	switch t.Kind() {

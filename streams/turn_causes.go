@@ -21,7 +21,7 @@ func (b *Builder) explainTurns() {
 		return
 	}
 	var possible, impossible []*detour
-	for _, d := range slices.Backward(g.offeredDetours(currentDetourRules)) {
+	for _, d := range slices.Backward(g.offeredDetours()) {
 		if g.whyImpossible(d) == "" {
 			possible = append(possible, d)
 		} else {

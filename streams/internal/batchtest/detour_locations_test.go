@@ -57,26 +57,3 @@ func TestDetourKeepsLocations(t *testing.T) {
 		}
 	}
 }
-
-// An application keeps its detour although one for values with a time has become possible.
-func TestTimeDoesNotMoveExistingDetour(t *testing.T) {
-	t.Parallel()
-	in := newLoopInput(1, 0)
-	in.b.UseJSON()
-	other := in.stream().Stream
-	direct := streams.MapValues(other.Merge(in.stream().Stream, streams.Named("merge")), func(v int64) payment {
-		return payment{Value: v}
-	})
-	sums := other.Repartition().GroupByKey().Reduce(sum)
-	streams.JoinTable(direct, sums, func(_ payment, row int64) int64 { return row })
-	plan := build(t, in.b).Plan()
-	var basic []string
-	for _, source := range plan.Subs[0].Sources {
-		if source.Flow.IsBasicDetour {
-			basic = append(basic, source.Topic)
-		}
-	}
-	if !slices.Equal(basic, []string{"merge-1-detour-repartition"}) || countDetours(plan) != 1 {
-		t.Errorf("the plan has %d detours, and the basic ones are %v", countDetours(plan), basic)
-	}
-}

@@ -11,7 +11,6 @@ import (
 
 	"github.com/moldau/moldau/moldautest"
 	"github.com/moldau/moldau/streams"
-	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
 
@@ -90,26 +89,5 @@ func TestDetourPassesExtractedFutureTimestamp(t *testing.T) {
 	}
 	if len(got) == 0 || !got[0].Equal(due) {
 		t.Errorf("the processor gets the timestamps %v, want %v", got, due)
-	}
-}
-
-// Earlier versions read a basic detour too, and would not restore a lowered timestamp.
-func TestBasicDetourKeepsAcceptedTimestamp(t *testing.T) {
-	t.Parallel()
-	b := streams.NewBuilder()
-	in := textSource(b, "in")
-	new(countingProcessor).addTo(withEmptyCopies(in, in), streams.NewTimers("due", serde.String))
-	plan := build(t, b).Plan()
-	r := newTextRun(t, generatedPartitions)
-	r.start(1, plan, textConfig())
-	r.instances[0].slowDetour.Store(true) // the record stays in the topic
-	ahead := fixedTime().Add(30 * time.Minute)
-	r.put("in", 0, ahead, "a")
-	r.settle()
-	sources := plan.Subs[0].Sources
-	at := slices.IndexFunc(sources, func(s taskrunner.Source) bool { return s.Flow.IsBasicDetour })
-	written := r.read(application + "-" + sources[at].Topic)
-	if len(written) != 1 || int64(written[0].Timestamp) != ahead.UnixMilli() {
-		t.Errorf("the detour has %v, want one record at %d", written, ahead.UnixMilli())
 	}
 }

@@ -3,7 +3,6 @@ package taskrunner
 import (
 	"encoding/binary"
 	"slices"
-	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/record"
@@ -27,7 +26,7 @@ const (
 	// stepHeaderKey tells when a record was written to a detour. The value has signed varints: the
 	// number of the step, and the fields timeShift, loweredBy and mergeDelay of detourHeaders. Then
 	// come 1 or 0 for continuesInput, the size of Locations.Key, and both parts of Locations. Missing
-	// fields are zero, and earlier versions ignore those that they do not know.
+	// fields are zero.
 	stepHeaderKey = "moldau.step"
 	// causesHeaderKey tells from which steps a copy results. The value has causeBytes for each: the ID
 	// of a detour, the partition number of the task, and the number of the step. An element with the
@@ -77,7 +76,9 @@ func (w *DetourWriter) Send(to *Topic, r *record.Record, locations Locations) er
 		w.origin.value = binary.AppendUvarint(w.origin.value, uint64(offset))
 		w.origin.value = append(w.origin.value, topic...)
 	}
-	written := w.timestampInTopic(r)
+	// A broker rejects a timestamp that is far ahead of its clock, such as a due date from a
+	// processor or a timestamp extractor. Only the header can keep that.
+	written := min(r.Timestamp, t.worker.now)
 	w.step.value = binary.AppendVarint(w.step.value[:0], int64(t.step))
 	w.step.value = binary.AppendVarint(w.step.value, int64(t.inputTime(w.detour, r)-r.Timestamp))
 	w.step.value = binary.AppendVarint(w.step.value, int64(r.Timestamp-written))
@@ -98,21 +99,6 @@ func (w *DetourWriter) Send(to *Topic, r *record.Record, locations Locations) er
 	// partitions. The new tasks then write to the partitions of others, which is harmless without
 	// state. checkDetourPartitions rules that out for a sub-topology with stores.
 	return to.SendTo(int(t.ID.Partition)%to.Partitions(), tagged)
-}
-
-// maxBasicDetourLead is the default of message.timestamp.after.max.ms, less a margin for the skew
-// between the clocks of an instance and a broker.
-const maxBasicDetourLead = moldau.Timestamp(55 * time.Minute / time.Millisecond)
-
-// timestampInTopic returns the timestamp with which r is written. A broker rejects one that is far ahead
-// of its clock, such as a due date from a processor or a timestamp extractor. Only the header can keep that.
-func (w *DetourWriter) timestampInTopic(r *record.Record) moldau.Timestamp {
-	now := w.task.worker.now
-	// Earlier versions may read a basic detour, and would not restore the timestamp.
-	if w.detour.flow.IsBasicDetour && r.Timestamp <= now+maxBasicDetourLead {
-		return r.Timestamp
-	}
-	return min(r.Timestamp, now)
 }
 
 // inputTime returns the time that the feeders of d have reached as they produce r. It can differ from

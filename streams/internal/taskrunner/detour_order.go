@@ -77,7 +77,6 @@ func (t *Task) openDetours() {
 			d.lastOrigin = t.metadataEntry(lastOriginEntry(d.flow))
 		}
 		t.detours = append(t.detours, d)
-		delete(t.metadata, detourStepEntry+"/"+source.Topic) // only earlier versions use it
 	}
 	if len(t.detours) > 0 {
 		// Without transactions, a crash leaves the records of uncommitted steps behind. The wall

@@ -68,8 +68,6 @@ type Flow struct {
 	// topic, such as payments by payer and by payee. Each direct record would otherwise wait a
 	// commit for the repartitioned copy of the one before it.
 	IsDetour bool
-	// IsBasicDetour is set for a detour that earlier versions of the library may read too.
-	IsBasicDetour bool
 	// Copies is set for a detour. A record of the Feeders may also reach the task through
 	// repartition topics, as a copy. Copies has those sources. A copy must not overtake its
 	// original in the detour, or a stream could find its own update in a table.
