@@ -259,22 +259,8 @@ func (g *flowGraph) changesTies(source *node, before *flowGraph) bool {
 
 // whyOrderChanges returns why the detour source would change when records are processed, or "".
 func (g *flowGraph) whyOrderChanges(source *node) string {
-	before := ancestorsInTask(source.detourFrom...)
-	// A record that a timer or a clock emits has no input record. Behind a detour it would be an
-	// input record itself, which changes the time by which its reads find rows expired, and whether
-	// they count as late.
-	mayEmitByClock := func(n *node) bool { return n.timersMayForward || n.maxOutputDelay > 0 || n.deletesExpiredRows }
-	if found := filterNodes(before, (*node).isSort); len(found) > 0 {
-		return found[0].name + " emits records by a clock: sort behind the loop instead"
-	}
-	if found := filterNodes(before, mayEmitByClock); len(found) > 0 {
-		return found[0].name + " may emit records by a clock: put Repartition behind it, before the stream branches"
-	}
-	if found := g.processorsAheadOf(source); len(found) > 0 {
-		return found[0].name + " would run ahead of another processor, whose clock it shares: " + directBranchRemedy
-	}
-	if found := g.statefulNodesOfCopies(source); len(found) > 0 {
-		return "records pass the state of " + found[0].name + " between two repartition topics: " + directBranchRemedy
+	if cause := cmp.Or(g.whyClockCannotPrecede(source), g.whyCausesAreLost(source)); cause != "" {
+		return cause
 	}
 	target := source.children[0].name
 	if g.letsTimersSplitRecords(source) {
@@ -286,91 +272,55 @@ func (g *flowGraph) whyOrderChanges(source *node) string {
 	return ""
 }
 
-func hasProcessor(nodes []*node) bool {
-	return slices.ContainsFunc(nodes, func(n *node) bool { return n.isUserProcessor })
+// whyClockCannotPrecede returns why an operator that emits records by its clock rules out the detour
+// behind it, or "". The watermark of the detour waits for that clock. Other clocks can then only wait
+// for the detour as a whole, and some must not, because they could end up waiting for each other.
+func (g *flowGraph) whyClockCannotPrecede(detour *node) string {
+	const remedy = ": put Repartition behind it, before the stream branches"
+	for _, n := range ancestorsInTask(detour.detourFrom...) {
+		switch {
+		case n.isSort():
+			return n.name + " emits records by a clock: sort behind the loop instead"
+		case n.maxOutputDelay == 0 && !n.timersMayForward:
+		case slices.Contains(g.awaitedBy(n), detour):
+			return n.name + " emits records by a clock that would wait for those records" + remedy
+		case slices.ContainsFunc(g.nodes, func(table *node) bool { return g.overtakesLookups(table, detour) }):
+			return n.name + " emits records by a clock, and a table that they look up cannot wait for it" + remedy
+		}
+	}
+	return ""
 }
 
-// processorsAheadOf returns the processors with a source that does not wait for a source of another, if
-// the second source is the detour or has its copies. The event time that the processors share waits
-// for both sources, so the first processor's timers would fire late.
-func (g *flowGraph) processorsAheadOf(detour *node) []*node {
-	processors := filterNodes(g.nodes, func(n *node) bool { return n.isUserProcessor && g.subOf[n] == g.subOf[detour] })
-	results := g.resultsOfFeeders(detour)
-	sources := upstreamSourcesInTask(processors...)
-	behind := filterNodes(sources, func(n *node) bool { return slices.Contains(results, n) })
-	runsAhead := func(source *node) bool {
-		return slices.ContainsFunc(behind, func(other *node) bool { return g.runsAheadOf(source, other) })
+// overtakesLookups reports whether the records of a delayed detour look up a table that changes by its
+// clock, and that does not always wait for them.
+func (g *flowGraph) overtakesLookups(table, detour *node) bool {
+	behind := descendantsInTask(detour)
+	if table.suppressesWindows() {
+		return sharesNode(g.lookupsInStoreOf(table), behind)
 	}
-	return filterNodes(processors, func(n *node) bool {
-		return slices.ContainsFunc(upstreamSourcesInTask(n), runsAhead)
-	})
+	if sharesNode(g.lookupsInOtherTasks(table), behind) && !slices.Contains(g.inputsOfRemoteLookups(table), detour) {
+		return true
+	}
+	if !sharesNode(g.lookupsInSameTask(table), behind) {
+		return false
+	}
+	// At the end of App.RunToEnd, an expiry does not wait for held records that depend on another.
+	isHeld := slices.ContainsFunc(ancestorsInTask(detour.detourFrom...), (*node).holdsRecords)
+	return (isHeld && g.dependsOnExpiry(detour)) || !slices.Contains(g.nodesAwaitedByClock(table), detour)
+}
+
+func hasProcessor(nodes []*node) bool {
+	return slices.ContainsFunc(nodes, func(n *node) bool { return n.isUserProcessor })
 }
 
 // letsTimersSplitRecords reports whether a timer could notice that only some branches of a shared detour
 // have got a record. Each branch has a record of its own in the topic, and timers fire between records.
 func (g *flowGraph) letsTimersSplitRecords(detour *node) bool {
-	if len(detour.detourFrom) == 1 {
+	// Before a processor, the task postpones the timers until each branch has got the record.
+	if len(detour.detourFrom) == 1 || hasProcessor(descendantsInTask(detour)) {
 		return false
 	}
-	if hasProcessor(descendantsInTask(detour)) {
-		// The task postpones all its timers until each branch has got the record; see docs/adr/0090.
-		return false
-	}
-	forwardsInTask := func(n *node) bool { return n.timersMayForward && g.subOf[n] == g.subOf[detour] }
-	return slices.ContainsFunc(g.nodes, forwardsInTask)
-}
-
-// statefulNodesOfCopies returns the nodes with state that the copies of a detour's records pass between two
-// repartition topics. A header tells from which record a copy results, and state does not keep that.
-func (g *flowGraph) statefulNodesOfCopies(detour *node) []*node {
-	results := g.resultsOfFeeders(detour)
-	paths := g.pathsOfCopies(detour)
-	return filterNodes(paths, func(n *node) bool {
-		isBehindTopic := sharesNode(upstreamSourcesInTask(n), paths)
-		// A join without a grace period stores nothing, but its table (joinedWith) may store
-		// copies.
-		if g.isStreamTableJoin(n) && n.maxOutputDelay == 0 {
-			return isBehindTopic && sharesNode(n.joinedWith, results)
-		}
-		return isBehindTopic && (n.isTable || n.isUserProcessor || len(n.stores) > 0)
+	return slices.ContainsFunc(g.nodes, func(n *node) bool {
+		return n.timersMayForward && g.subOf[n] == g.subOf[detour] && !g.inputRunsAheadOf(detour, n)
 	})
-}
-
-// describeCopiesOfDetours tells the runtime which topics have the copies of each detour's records.
-func (g *flowGraph) describeCopiesOfDetours() {
-	for _, detour := range filterNodes(g.sources, (*node).isDetour) {
-		flow := g.flows[detour]
-		for _, source := range g.copySources(detour) {
-			flow.Copies = append(flow.Copies, g.flows[source])
-		}
-		for _, n := range g.pathsOfCopies(detour) {
-			if n.kind == sourceNode {
-				g.flows[n].CopyOf = append(g.flows[n].CopyOf, flow)
-				g.flows[n].HasRetimedCopies = hasProcessor(ancestorsInTask(g.otherEndOfTopic(n, sinkNode)...))
-			}
-		}
-	}
-}
-
-// pathsOfCopies returns the nodes through which the records before a detour reach its copySources,
-// including those.
-func (g *flowGraph) pathsOfCopies(detour *node) []*node {
-	upstream := reachable(g.predecessors, g.copySources(detour)...)
-	return filterNodes(g.resultsOfFeeders(detour), func(n *node) bool { return slices.Contains(upstream, n) })
-}
-
-// resultsOfFeeders returns the nodes that the records of the sources before a detour reach, on any path.
-func (g *flowGraph) resultsOfFeeders(detour *node) []*node {
-	var children []*node
-	for _, feeder := range g.sourcesFeeding(detour) {
-		children = append(children, feeder.children...)
-	}
-	return reachable(g.successors, children...)
-}
-
-// copySources returns the sources that deliver results of the records before a detour, and that must
-// stay in order with that detour.
-func (g *flowGraph) copySources(detour *node) []*node {
-	results := g.resultsOfFeeders(detour)
-	return filterNodes(g.inOrderWith[detour], func(source *node) bool { return slices.Contains(results, source) })
 }

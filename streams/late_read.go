@@ -48,11 +48,7 @@ func (l *lateReads) beginLookup(reader *node, ts moldau.Timestamp) {
 
 func (l *lateReads) endLookup() { l.lookup.reader = nil }
 
-func (l *lateReads) isLookingUp() bool { return l.lookup.reader != nil && !l.isInTimer() }
-
-// isInTimer is false for the updates that were buffered until a commit or a window's close. They
-// have no input record either, but they result from records, which may have been late.
-func (l *lateReads) isInTimer() bool { return l.task.In == nil && !l.task.EmittingBuffered() }
+func (l *lateReads) isLookingUp() bool { return l.lookup.reader != nil && !l.task.InTimer() }
 
 // count counts a read at readTime that may have missed state of the given operator.
 func (l *lateReads) count(operator string, readTime moldau.Timestamp) {
@@ -79,7 +75,7 @@ func (l *lateReads) countUpdateOutOfOrder(table string) {
 // NoTimestamp. It reports whether to count the record.
 func (l *lateReads) markLate(readTime moldau.Timestamp) bool {
 	isExpiryTombstone := taskDeletionTime(l.task).ok // a table is emitting the deletion of an expired row
-	if l.isInTimer() || isExpiryTombstone {          // both trail the watermark without any late record
+	if l.task.InTimer() || isExpiryTombstone {       // both trail the watermark without any late record
 		return false
 	}
 	in := l.task.In

@@ -12,6 +12,9 @@ import (
 // example in a left join or a final window. The expiry of a store must wait for those of all processors
 // that use it. This file gives each of them a clock that waits for those holders and no others. Equal
 // sets of holders share a clock, because each clock takes room in the offset metadata.
+//
+// A clock also waits for the sources of all processors of its task, except that a processor which runs
+// ahead of a detour does not wait for that or for its copies. Its timers would fall behind its records.
 
 // describeProcessorClocks adds the clocks of the processors among the nodes to sub.
 func (g *flowGraph) describeProcessorClocks(sub *taskrunner.Subtopology, nodes []*node) {
@@ -21,12 +24,13 @@ func (g *flowGraph) describeProcessorClocks(sub *taskrunner.Subtopology, nodes [
 	}
 	// This clock waits for no holders. Earlier versions of the library have no other, so it is kept
 	// up to date even if no processor uses it.
-	sub.Operators[taskrunner.StreamTimeOperator] = g.processorTime(nodes, processors[0], nil /* holders */)
+	sub.Operators[taskrunner.StreamTimeOperator] = g.processorTime(nodes, processors[0], nil /* holders */, nil /* behind */)
 	clockFor := func(users ...*node) (name string) {
 		holders := holdersBefore(users, nodes)
-		name = processorClockName(holders)
+		behind := g.sourcesBehind(users, processors)
+		name = processorClockName(slices.Concat(holders, behind))
 		if sub.Operators[name] == nil {
-			sub.Operators[name] = g.processorTime(nodes, users[0], holders)
+			sub.Operators[name] = g.processorTime(nodes, users[0], holders, behind)
 		}
 		return name
 	}
@@ -56,21 +60,36 @@ func holdersBefore(processors, nodes []*node) []*node {
 	return filterNodes(nodes, func(n *node) bool { return n.holdsRecords() && slices.Contains(upstream, n) })
 }
 
-// processorClockName returns the name under which the clock that waits for holders is committed.
-func processorClockName(holders []*node) string {
-	if len(holders) == 0 {
+// sourcesBehind returns the sources of a task's processors of which a detour lets the users run ahead.
+func (g *flowGraph) sourcesBehind(users, processors []*node) []*node {
+	var results []*node
+	for _, detour := range filterNodes(g.sources, (*node).isDetour) {
+		if g.subOf[detour] == g.subOf[users[0]] {
+			results = append(results, g.resultsOfFeeders(detour)...)
+		}
+	}
+	own := upstreamSourcesInTask(users...)
+	return filterNodes(upstreamSourcesInTask(processors...), func(source *node) bool {
+		return slices.Contains(results, source) && !slices.Contains(own, source) && g.inputRunsAheadOf(source, users...)
+	})
+}
+
+// processorClockName returns the name under which a clock is committed. differences has the holders that
+// it waits for, and the sources that it does not wait for.
+func processorClockName(differences []*node) string {
+	if len(differences) == 0 {
 		return taskrunner.StreamTimeOperator
 	}
 	var names []string
-	for _, n := range holders {
+	for _, n := range differences {
 		names = append(names, n.name)
 	}
 	return fmt.Sprintf("%s%08x", taskrunner.StreamTimeOperator, crc32.ChecksumIEEE(fmt.Appendf(nil, "%q", names)))
 }
 
 // processorTime describes a clock that waits for holders, and for the sources of all processors among
-// the nodes of a task. first is the first processor that uses it.
-func (g *flowGraph) processorTime(nodes []*node, first *node, holders []*node) *taskrunner.OperatorTime {
+// the nodes of a task, except those in behind. first is the first processor that uses it.
+func (g *flowGraph) processorTime(nodes []*node, first *node, holders, behind []*node) *taskrunner.OperatorTime {
 	// operatorTime sets op.Sources, which App.RunToEnd drains before it fires the remaining timers.
 	// These are all sources whose order matters downstream. The clock itself follows op.Watermark,
 	// which has only the sources upstream of a processor.
@@ -82,7 +101,11 @@ func (g *flowGraph) processorTime(nodes []*node, first *node, holders []*node) *
 	if len(holders) > 0 {
 		op.Label += "-after-" + holders[len(holders)-1].name
 	}
+	if len(behind) > 0 {
+		op.Label += "-with-" + first.name
+	}
 	sources := upstreamSourcesInTask(filterNodes(nodes, func(n *node) bool { return n.isUserProcessor })...)
+	sources = slices.DeleteFunc(sources, func(source *node) bool { return slices.Contains(behind, source) })
 	// A holder may itself wait for the output of some processor, and so for that one's timers. If
 	// the clock waited for such a holder, neither might advance. Only the deletions in the
 	// processors' stores wait for it.

@@ -173,8 +173,8 @@ func (c *ProcessorContext[K, V]) readTime() moldau.Timestamp {
 // far ahead of the input.
 func (c *ProcessorContext[K, V]) writeTime() moldau.Timestamp {
 	hasInputRecord := c.task.In != nil
-	if hasInputRecord {
-		return min(c.timestamp, c.task.StreamTime)
+	if hasInputRecord && c.timestamp <= c.task.In.Time {
+		return c.timestamp
 	}
 	streamTime := c.task.StreamTimeOf(c.node.name)
 	if c.timestamp == 0 { // no timer is being processed either, as in Init

@@ -144,6 +144,7 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 		}
 		sub.StoreInputs = graph.storeInputs(nodes)
 		sub.AuxiliaryInputs = graph.auxiliaryInputs(nodes)
+		graph.addCausesStores(&sub, nodes)
 		sub.CopartitionGroups = copartitionGroups(nodes)
 		sub.Names = t.numberedNames(nodes) // to detect generated names that shift between versions
 		sub.Open = func(task *taskrunner.Task) []func(topic string) taskrunner.SourceHandler {

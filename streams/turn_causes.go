@@ -69,9 +69,25 @@ func (g *flowGraph) describeLoop(source *node) string {
 			n.name, source.topic)
 		if n.isUserProcessor && len(n.joinedWith) > 0 {
 			cause += ": use JoinTable before the processor instead of reading the table in it"
+		} else if table := g.tableJoinedWithResults(source); table != nil && !g.isStreamTableJoin(n) {
+			cause += ": join a copy of " + table.name + " instead, from ToStream and ToTable or a second aggregation"
 		}
 		return cause
 	}
 	return fmt.Sprintf("the records of %s must stay in timestamp order with an input that they result from",
 		source.topic)
+}
+
+// tableJoinedWithResults returns a table whose updates reach source, and that is joined with a table
+// behind source, or nil. A detour cannot delay it, but can delay the input of a copy.
+func (g *flowGraph) tableJoinedWithResults(source *node) *node {
+	upstream := reachable(g.predecessors, source)
+	for _, side := range filterNodes(descendantsInTask(source), g.hasTableInput) {
+		mergesSides := func(child *node) bool { return child.isTable && len(child.parents) > 1 }
+		isJoinSide := len(side.joinedWith) == 1 && slices.ContainsFunc(side.children, mergesSides)
+		if isJoinSide && slices.Contains(upstream, side.joinedWith[0]) {
+			return side.joinedWith[0]
+		}
+	}
+	return nil
 }

@@ -55,7 +55,15 @@ func (g *flowGraph) needsView(n *node) bool {
 	for _, source := range reachable(otherTables, inputs...) {
 		writers = append(writers, g.sourcesFeeding(source)...)
 	}
-	writersWaitForTable := sharesNode(reachable(g.dependencies, writers...), tables)
+	// A source before n that waits for results of n takes turns with or without this view. If another
+	// view or a detour ends that, it no longer waits for the table through those results.
+	results := g.downstream(n)
+	dependencies := func(source *node) []*node {
+		isBeforeN := slices.Contains(g.downstream(source), n)
+		isResult := func(other *node) bool { return isBeforeN && slices.Contains(results, other) }
+		return slices.DeleteFunc(g.dependencies(source), isResult)
+	}
+	writersWaitForTable := sharesNode(reachable(dependencies, writers...), tables)
 	return writersWaitForTable || g.joinsTableWithItsGroups(n)
 }
 
@@ -224,6 +232,12 @@ func (n *node) orderedStores() []*storeSpec {
 // of its task.
 func (g *flowGraph) runsAheadOf(source, peer *node) bool {
 	return slices.Contains(g.flows[source].RunsAheadOf, g.flows[peer])
+}
+
+// inputRunsAheadOf reports whether a source of one of the nodes runs ahead of peer.
+func (g *flowGraph) inputRunsAheadOf(peer *node, nodes ...*node) bool {
+	runsAhead := func(source *node) bool { return g.runsAheadOf(source, peer) }
+	return slices.ContainsFunc(upstreamSourcesInTask(nodes...), runsAhead)
 }
 
 // takesTurns reports whether source reads a repartition topic whose writers wait for that source.

@@ -92,7 +92,7 @@ func TestDetourKeepsTies(t *testing.T) {
 	}}
 	expectSameWithoutDetour(t, func(in, other textStream, keys serde.Serde[string]) textStream {
 		direct := toOneKey.addTo(in.WithKeySerde(keys).Merge(other))
-		return toOneKey.addTo(direct.Merge(in.Repartition()))
+		return toOneKey.addTo(direct.WithKeySerde(keys).Merge(in.Repartition()))
 	})
 }
 

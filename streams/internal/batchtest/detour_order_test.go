@@ -468,7 +468,7 @@ func TestDetourWithRaisedTimestamps(t *testing.T) {
 	}
 }
 
-// The copies may pass state in the task itself. Another task's state would lose track of their records.
+// The copies may pass state in the task itself, or in another one.
 func TestDetourWithAggregatedCopies(t *testing.T) {
 	t.Parallel()
 	for _, isInOtherTask := range []bool{false, true} {
@@ -488,7 +488,7 @@ func TestDetourWithAggregatedCopies(t *testing.T) {
 		ahead := streams.MapValues(found.Filter(func(_ string, isAhead bool) bool { return isAhead }),
 			func(bool) int64 { return 1 })
 		r, plan := in.start(t, &generatedStream{Stream: ahead})
-		if takesTurns(plan) != isInOtherTask {
+		if takesTurns(plan) {
 			t.Errorf("with the state in another task: %v, the plan takes turns: %v", isInOtherTask, takesTurns(plan))
 		}
 		r.sendWithFaults()

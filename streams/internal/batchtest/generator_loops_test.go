@@ -3,6 +3,7 @@ package batchtest
 import (
 	"flag"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -46,6 +47,9 @@ func (g *generator) loop(depth int) *generatedStream {
 	} else if g.IntN(6) == 0 {
 		s = forwardInProcessor(s)
 	}
+	if s.unique && g.isOrdered() && g.IntN(3) == 0 {
+		return g.loopThroughState(s)
+	}
 	if g.IntN(3) == 0 {
 		return g.loopWithSeveralBranches(s)
 	}
@@ -87,6 +91,19 @@ func (g *generator) loop(depth int) *generatedStream {
 	return to
 }
 
+// loopThroughState looks the odd records of s up in one of the tablesBehindState of the even ones.
+func (g *generator) loopThroughState(s *generatedStream) *generatedStream {
+	tables := tablesBehindState()
+	name := slices.Sorted(maps.Keys(tables))[g.IntN(len(tables))]
+	readers := withParity(s, 1)
+	if g.IntN(3) == 0 {
+		readers = g.expiringUpdates(readers)
+	}
+	to := lookUp(readers, tables[name](loopInput{generator: g, records: 240}, withParity(s, 0)))
+	to.text = fmt.Sprintf("own{%s}(%s)", name, readers.text)
+	return to
+}
+
 // loopWithSeveralBranches returns the result of a loop whose detours have other serdes than s, or
 // may share a topic.
 func (g *generator) loopWithSeveralBranches(s *generatedStream) *generatedStream {
@@ -116,6 +133,9 @@ func (g *generator) markRepetitions(s *generatedStream, otherTasks int) *generat
 	copies := byID
 	for range otherTasks {
 		copies = g.repartitionByNewKey(copies)
+		if g.IntN(2) == 0 { // Build must assume that a processor has state
+			copies = forwardInProcessor(copies)
+		}
 	}
 	seen := streams.SelectKey(copies.Stream, idOf).WithKeySerde(serde.String).GroupByKey().Reduce(sum)
 	marked := streams.LeftJoinTable(byID.Stream, seen, func(v int64, row streams.Opt[int64]) int64 {

@@ -1,6 +1,7 @@
 package batchtest
 
 import (
+	"context"
 	"log/slog"
 	"math"
 	"strings"
@@ -48,6 +49,15 @@ func groupSizes(t valueTable) valueTable {
 	return streams.GroupTable(t, func(key string, v int64) (string, int64) { return payeeOf(key, v), v }).Count()
 }
 
+func groupsOfAsyncSums(s valueStream) valueTable {
+	identity := func(_ context.Context, _ string, v int64) (int64, error) { return v, nil }
+	return groupSizes(streams.AsyncMapValues(byPayee(s), 8, identity).GroupByKey().Reduce(sum))
+}
+
+func enrichByExpiringGroups(s valueStream) valueStream {
+	return enrich(s, groupSizes(sumsByPayee(s, streams.TimeToLive(time.Second))))
+}
+
 func forwardValue(c *valueContext, r valueRecord) error {
 	c.Forward(r)
 	return nil
@@ -83,12 +93,10 @@ func loopShapes() map[string]loopShape {
 			build: func(s valueStream) valueStream {
 				return enrich(s, sumsByPayee(streams.Deduplicate(s, idOf, time.Hour, streams.Named("unique"))))
 			},
-			cause: "state of unique",
 		},
 		"expiring sums": {build: func(s valueStream) valueStream { return enrich(s, sumsByPayee(s, ttl)) }},
 		"updates of an expiring table": {
 			build: func(s valueStream) valueStream { return enrichByOwnSums(s.ToTable(ttl).ToStream()) },
-			cause: "by a clock",
 		},
 		"results of a stream join": {
 			build: func(s valueStream) valueStream {
@@ -100,14 +108,12 @@ func loopShapes() map[string]loopShape {
 				other := s.Peek(func(string, int64) {})
 				return enrichByOwnSums(streams.LeftJoin(s, other, streams.Within(time.Millisecond), pairWithOptional))
 			},
-			cause: "by a clock",
 		},
 		"groups of the sums by payer": {
 			build: func(s valueStream) valueStream { return enrich(s, groupSizes(s.GroupByKey().Reduce(sum))) },
 		},
 		"groups of the sums by payee": {
 			build: func(s valueStream) valueStream { return enrich(s, groupSizes(sumsByPayee(s))) },
-			cause: "between two repartition topics",
 		},
 		"top payers": {
 			build: func(s valueStream) valueStream {
@@ -121,13 +127,11 @@ func loopShapes() map[string]loopShape {
 				payee := func(key string, v int64) (string, bool) { return payeeOf(key, v), true }
 				return enrich(s, streams.JoinForeignKey(s.ToTable(), sumsByPayee(s), payee, pair))
 			},
-			cause: "between two repartition topics",
 		},
 		"latest window by payee": {
 			build: func(s valueStream) valueStream {
 				return enrich(s, withoutWindows(streams.CountWindows(byPayee(s).GroupByKey(), windows)).ToTable())
 			},
-			cause: "between two repartition topics",
 		},
 		"early results for both parties": {
 			build: func(s valueStream) valueStream {
@@ -142,7 +146,6 @@ func loopShapes() map[string]loopShape {
 			build: func(s valueStream) valueStream {
 				return inProcessor(enrichByOwnSums(inProcessor(s, "check")), "score")
 			},
-			cause: "check would run ahead",
 		},
 		"processor reads own sums": {
 			build: func(s valueStream) valueStream {
@@ -155,7 +158,29 @@ func loopShapes() map[string]loopShape {
 				t := s.ToTable()
 				return inProcessor(streams.JoinTables(t, groupSizes(t), pair).ToStream(), "alert")
 			},
-			cause: "alert needs",
+			cause: "join a copy of",
+		},
+		"copy of a table with its groups before a processor": {
+			build: func(s valueStream) valueStream {
+				t := s.ToTable()
+				return inProcessor(streams.JoinTables(t.ToStream().ToTable(), groupSizes(t), pair).ToStream(), "alert")
+			},
+		},
+		"copy of a table with its groups before early results": {
+			build: func(s valueStream) valueStream {
+				t := s.ToTable()
+				joined := streams.JoinTables(t.ToStream().ToTable(), groupSizes(t), pair)
+				counts := streams.CountWindows(joined.ToStream().GroupByKey(), windows)
+				return withoutWindows(streams.SuppressUntilWindowCloses(counts, streams.EmitEarly(10*time.Millisecond)))
+			},
+		},
+		"asynchronous calls next to state": {
+			build: func(s valueStream) valueStream { return enrich(s, groupsOfAsyncSums(s)) },
+			cause: "lets later records run ahead",
+		},
+		"expiring groups of an expiring table": {
+			build: func(s valueStream) valueStream { return enrichByExpiringGroups(s.ToTable(ttl).ToStream()) },
+			cause: "cannot wait for it",
 		},
 		"covered transfers": {
 			build: func(s valueStream) valueStream {
@@ -167,14 +192,14 @@ func loopShapes() map[string]loopShape {
 	}
 }
 
-// These are shapes that take turns, changed as the log advises.
+// These are shapes with the Repartition that the log advises if they take turns.
 func TestLoggedRemediesEndTurns(t *testing.T) {
 	t.Parallel()
 	for name, shape := range map[string]func(valueStream){
 		"clock": func(s valueStream) {
-			enrichByOwnSums(s.ToTable(streams.TimeToLive(time.Second)).ToStream().Repartition())
+			enrichByExpiringGroups(s.ToTable(streams.TimeToLive(time.Second)).ToStream().Repartition())
 		},
-		"state": func(s valueStream) { enrich(s.Repartition(), groupSizes(sumsByPayee(s))) },
+		"state": func(s valueStream) { enrich(s.Repartition(), groupsOfAsyncSums(s)) },
 		"foreign key": func(s valueStream) {
 			payee := func(key string, v int64) (string, bool) { return payeeOf(key, v), true }
 			enrich(s.Repartition(), streams.JoinForeignKey(s.Repartition().ToTable(), sumsByPayee(s), payee, pair))

@@ -167,6 +167,9 @@ func loops() map[string]func(loopInput) *generatedStream {
 	maps.Copy(all, loopsOverOtherTables())
 	maps.Copy(all, loopsOverOwnRecords())
 	maps.Copy(all, loopsWithLoweredTimestamps())
+	maps.Copy(all, loopsThroughState())
+	maps.Copy(all, loopsBehindClocks())
+	all["copy joined with the groups"] = joinCopyWithGroups
 	return all
 }
 

@@ -25,8 +25,8 @@ const (
 	originHeaderKey = "moldau.origin"
 	// stepHeaderKey tells when a record was written to a detour. The value has signed varints: the
 	// number of the step, and the fields timeShift, loweredBy and mergeDelay of detourHeaders. Then
-	// come 1 or 0 for continuesInput, the size of Locations.Key, and both parts of Locations. Missing
-	// fields are zero.
+	// come 1 or 0 for continuesInput, the trigger, the size of Locations.Key, and both parts of
+	// Locations. Missing fields are zero.
 	stepHeaderKey = "moldau.step"
 	// causesHeaderKey tells from which steps a copy results. The value has causeBytes for each: the ID
 	// of a detour, the partition number of the task, and the number of the step. An element with the
@@ -88,6 +88,7 @@ func (w *DetourWriter) Send(to *Topic, r *record.Record, locations Locations) er
 		continues = 1
 	}
 	w.step.value = binary.AppendVarint(w.step.value, continues)
+	w.step.value = binary.AppendVarint(w.step.value, int64(t.trigger()))
 	if len(locations.Key)+len(locations.Value) > 0 {
 		w.step.value = binary.AppendVarint(w.step.value, int64(len(locations.Key)))
 		w.step.value = append(w.step.value, locations.Key...)
@@ -108,12 +109,15 @@ func (t *Task) inputTime(d *detour, r *record.Record) moldau.Timestamp {
 	if in := t.inputAmong(d.flow.Feeders); in != nil {
 		return in.Time
 	}
-	// No record of a feeder is being processed, as when a cache emits r at a commit. So r takes the
-	// time of the feeders' last record, if there has been one.
-	if d.feederTime == moldau.NoTimestamp {
-		return r.Timestamp
+	// A cache or a clock emits r, after the feeders' last record. Other partitions may have moved the
+	// watermark since. The timestamp of a wall-clock timer may be far ahead of both.
+	watermark := maxTimestamp
+	for _, p := range t.inputs {
+		if slices.Contains(d.flow.Feeders, p.source.Flow) {
+			watermark = min(watermark, p.currentWatermark())
+		}
 	}
-	return d.feederTime
+	return max(*d.feederTime, min(r.Timestamp, watermark), 0)
 }
 
 // mergeDelay returns by how much the merge time of the record that inputTime refers to exceeds its time.
@@ -121,7 +125,7 @@ func (t *Task) mergeDelay(d *detour) moldau.Timestamp {
 	if in := t.inputAmong(d.flow.Feeders); in != nil {
 		return in.mergeTime() - in.Time
 	}
-	return d.feederMergeDelay
+	return 0
 }
 
 // inputAmong returns the input of the current record if it belongs to one of the sources, or else nil.
@@ -135,8 +139,9 @@ func (t *Task) inputAmong(sources []*Flow) *Input {
 // copyWriter is a task's output to a repartition topic that has copies. It adds their causes.
 type copyWriter struct {
 	task    *Task
-	flow    *Flow     // of the topic
-	detours []*detour // those of the task whose feeders write to the topic too
+	flow    *Flow        // of the topic
+	detours []*detour    // those of the task whose feeders write to the topic too
+	state   *stateCauses // nil unless the topic has Flow.StateInputs
 	headers headerBuffer
 	next    runWriter // adds the header that names the writing task, and buffers the record
 }
@@ -149,13 +154,20 @@ func (t *Task) newCopyWriter(f *Flow, next runWriter) *copyWriter {
 			w.detours = append(w.detours, d)
 		}
 	}
+	for _, c := range t.stateCauses {
+		if c.flow == f {
+			w.state = c
+		}
+	}
 	return w
 }
 
 func (w *copyWriter) addTo(buffer *producer.Buffer, r *record.Record) {
 	causes := w.headers.value[:0]
 	in := w.task.inputAmong(w.flow.Feeders)
-	if in != nil {
+	if w.state != nil {
+		causes = w.state.appendFor(causes, buffer.Partition)
+	} else if in != nil {
 		causes = append(causes, in.causes...)
 	}
 	for _, d := range w.detours {
@@ -184,8 +196,11 @@ func (w *copyWriter) inputTime(in *Input) moldau.Timestamp {
 	if in != nil {
 		return in.mergeTime()
 	}
+	if w.state != nil {
+		at = w.state.lastInputTime
+	}
 	for _, d := range w.detours {
-		at = max(at, d.feederTime+d.feederMergeDelay)
+		at = max(at, *d.feederTime)
 	}
 	return at
 }
@@ -196,13 +211,19 @@ func appendCause(causes []byte, detourID uint32, partition int32, number step) [
 	return binary.BigEndian.AppendUint64(causes, uint64(number))
 }
 
+// decodeCause returns the first of causes.
+func decodeCause(causes []byte) (detourID uint32, partition int32, number step) {
+	detourID = binary.BigEndian.Uint32(causes)
+	partition = int32(binary.BigEndian.Uint32(causes[4:]))
+	return detourID, partition, step(binary.BigEndian.Uint64(causes[causeKeyBytes:]))
+}
+
 // findCause returns the latest step among causes that belongs to the given detour and task.
 func findCause(causes []byte, detourID uint32, partition int32) (latest step, found bool) {
 	for ; len(causes) >= causeBytes; causes = causes[causeBytes:] {
-		isOfDetour := binary.BigEndian.Uint32(causes) == detourID
-		isOfTask := int32(binary.BigEndian.Uint32(causes[4:])) == partition
-		if isOfDetour && isOfTask {
-			latest = max(latest, step(binary.BigEndian.Uint64(causes[8:])))
+		id, task, number := decodeCause(causes)
+		if id == detourID && task == partition {
+			latest = max(latest, number)
 			found = true
 		}
 	}
@@ -219,6 +240,7 @@ type detourHeaders struct {
 	mergeDelay moldau.Timestamp // from the timestamp of that input record to its mergeTime
 	causes     []byte
 	locations  Locations
+	trigger    trigger // of the step that has written a record to a detour
 	// continuesInput is set if the previous record in a detour results from the same input record.
 	continuesInput bool
 }
@@ -249,6 +271,8 @@ func (h *detourHeaders) cutOrderingHeaders(headers []moldau.Header, f *Flow) (re
 	h.mergeDelay, value = cutVarint(value)
 	continues, value := cutVarint(value)
 	h.continuesInput = continues == 1
+	startedBy, value := cutVarint(value)
+	h.trigger = trigger(startedBy)
 	keyBytes, value := cutVarint(value)
 	keyEnd := min(uint64(keyBytes), uint64(len(value)))
 	h.locations = Locations{Key: value[:keyEnd], Value: value[keyEnd:]}

@@ -43,11 +43,12 @@ type detour struct {
 	flow *Flow
 	id   uint32 // identifies the detour in the headers of copies
 	lane *Input // has the records that this task has written; nil if another task reads them
-	// feederTime is the timestamp of the feeders' last record.
-	feederTime       moldau.Timestamp
-	feederMergeDelay moldau.Timestamp // from feederTime to the time at which that record was merged
-	lastWriteStep    step             // no later step has written to the detour
-	isBypassed       bool
+	// feederTime is the merge time of the feeders' last record. It is in the offset metadata, because
+	// a clock may emit records before the task's next owner has processed any.
+	feederTime    *moldau.Timestamp
+	lastWriteStep step // no later step has written to the detour
+	isBypassed    bool
+	isDraining    bool // a feeder waits until the detour can be bypassed
 
 	// One input record may result in several records in the detour; see detour_timers.go.
 	postponesTimers    bool // it leads to a processor, possibly through further detours
@@ -60,6 +61,10 @@ type detour struct {
 	lastOrigin *moldau.Timestamp
 }
 
+func detourID(detour *Flow) uint32 { return crc32.ChecksumIEEE([]byte(detour.Topic)) }
+
+func feederTimeEntry(detour *Flow) string { return hashedEntry("/feeder", detour.Topic) }
+
 // openDetours must run before the operators are built.
 func (t *Task) openDetours() {
 	for _, source := range t.sub.Sources {
@@ -69,8 +74,8 @@ func (t *Task) openDetours() {
 		t.stepCounter = t.metadataEntry(detourStepEntry)
 		d := &detour{
 			flow:          source.Flow,
-			id:            crc32.ChecksumIEEE([]byte(source.Topic)),
-			feederTime:    moldau.NoTimestamp,
+			id:            detourID(source.Flow),
+			feederTime:    t.metadataEntry(feederTimeEntry(source.Flow)),
 			lastWriteStep: *t.stepCounter - 1, // the last committed step
 		}
 		if t.sub.commitsLastOrigin(d.flow) {
@@ -116,20 +121,19 @@ func (t *Task) startStep() {
 	}
 }
 
-// startRecordStep prepares the detours for the record of in. It reports whether that record continues the results
-// of an input record, so that no timer may fire before it.
-func (t *Task) startRecordStep(in *Input) (isBetweenResults bool) {
+// startRecordStep prepares the detours for the record of in.
+func (t *Task) startRecordStep(in *Input) {
 	t.startStep()
-	isBetweenResults = t.isBetweenResults()
+	for _, c := range t.processorClocks {
+		c.isRecordBetweenResults = t.isBetweenResults(c)
+	}
 	t.noteDetourRecord(in)
 	for _, d := range in.fedDetours {
-		d.feederTime = in.Time // the time for what caches later send through this detour
-		d.feederMergeDelay = in.mergeTime() - in.Time
+		*d.feederTime = in.mergeTime()
 		if !in.continuesInput { // the feeder may be a detour itself
 			d.feederStep = t.step
 		}
 	}
-	return isBetweenResults
 }
 
 // skipStepsUntil raises the counter to last. The next commit increments it again, so that step last
@@ -148,7 +152,8 @@ func (t *Task) blockingDetour(in *Input) *detour {
 			if d.isBypassed {
 				continue
 			}
-			if !t.hasReadBack(d, d.lastWriteStep) {
+			d.isDraining = !t.hasReadBack(d, d.lastWriteStep)
+			if d.isDraining {
 				return d
 			}
 			d.isBypassed = true

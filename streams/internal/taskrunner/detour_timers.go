@@ -24,16 +24,14 @@ import (
 // predecessor's input record. It is below all keys and bounds, so the record waits for no other input.
 const continuationMergeTime = moldau.Timestamp(math.MinInt64)
 
-// postponedTimers says which timers were due while the task was between the results of one input record.
-type postponedTimers struct {
-	streamTime bool
-	wallClock  bool
-}
-
 // openDetourTimers prepares a detour that has a lane.
 func (t *Task) openDetourTimers(d *detour) {
-	// If the detour leads to one processor, Build has ensured that no other runs ahead of it. The
-	// timers of such a processor would fall behind its records.
+	// The timers of a processor that runs ahead of the detour would fall behind its records.
+	for _, c := range t.processorClocks {
+		if t.sub.leadsToClock(d.flow, c.OperatorTime) {
+			c.detours = append(c.detours, d)
+		}
+	}
 	d.postponesTimers = t.sub.leadsToProcessor(d.flow)
 	d.feederStep = t.step
 	// The previous owner may have stopped between the results of any input record.
@@ -46,12 +44,14 @@ func (t *Task) openDetourTimers(d *detour) {
 // further detours.
 func (s *Subtopology) leadsToProcessor(detour *Flow) bool {
 	processors := s.Operators[StreamTimeOperator]
-	if processors == nil {
-		return false
-	}
+	return processors != nil && s.leadsToClock(detour, processors)
+}
+
+// leadsToClock is like leadsToProcessor for the processors that one clock waits for.
+func (s *Subtopology) leadsToClock(detour *Flow, processors *OperatorTime) bool {
 	passesOn := func(next Source) bool {
 		isNextDetour := next.Flow.IsDetour && slices.Contains(next.Flow.Feeders, detour)
-		return isNextDetour && s.leadsToProcessor(next.Flow)
+		return isNextDetour && s.leadsToClock(next.Flow, processors)
 	}
 	return slices.Contains(processors.Watermark.Sources, detour) || slices.ContainsFunc(s.Sources, passesOn)
 }
@@ -67,8 +67,10 @@ func lastOriginEntry(detour *Flow) string { return hashedEntry("/origin", detour
 // noteDetourWrite must be called for each record that is written to d, with its origin header. It reports
 // whether the previous record in d results from the same input record.
 func (t *Task) noteDetourWrite(d *detour, origin []byte) (continuesInput bool) {
-	// The step of an asynchronous result may precede feederStep.
-	continuesInput = d.lastWriteStep >= d.feederStep || d.lastWriteStep == t.step
+	// The step of an asynchronous result may precede feederStep. What a clock emits in a later step
+	// does not result from the feeders' last record.
+	hasEarlierResult := t.In != nil && d.lastWriteStep >= d.feederStep
+	continuesInput = hasEarlierResult || d.lastWriteStep == t.step
 	if d.lastOrigin != nil && len(origin) > 0 {
 		// The mark of the feeder's record is not enough, because a filter may have dropped its predecessors.
 		checksum := moldau.Timestamp(crc32.ChecksumIEEE(origin))
@@ -106,9 +108,23 @@ func (t *Task) noteDetourRecord(in *Input) {
 	}
 }
 
-// isBetweenResults reports whether a detour may have further results of an input record of which the
-// task has processed some.
-func (t *Task) isBetweenResults() bool { return slices.ContainsFunc(t.detours, t.awaitsFurtherResults) }
+// isBetweenResults reports whether a detour before c may have further results of an input record of
+// which the task has processed some.
+func (t *Task) isBetweenResults(c *ProcessorClock) bool {
+	return slices.ContainsFunc(c.detours, t.awaitsFurtherResults)
+}
+
+// postponeWallClock is called when a wall-clock timer of node is due. It reports whether that must wait.
+func (t *Task) postponeWallClock(node string) bool {
+	if _, isProcessor := t.sub.ProcessorClocks[node]; !isProcessor {
+		return false
+	}
+	// A timer that kept writing to a detour would keep the task from ever bypassing it.
+	isDraining := slices.ContainsFunc(t.detours, func(d *detour) bool { return d.isDraining })
+	mustWait := isDraining || t.isBetweenResults(t.ProcessorClock(node))
+	t.isWallClockPostponed = t.isWallClockPostponed || mustWait
+	return mustWait
+}
 
 func (t *Task) awaitsFurtherResults(d *detour) bool {
 	switch {
@@ -133,14 +149,17 @@ func (t *Task) firePostponedTimers() error {
 			hasCompleted = true
 		}
 	}
-	if !hasCompleted || t.isBetweenResults() {
+	if !hasCompleted {
 		return nil
 	}
-	postponed := t.postponed
-	t.postponed = postponedTimers{}
 	for _, c := range t.processorClocks {
+		if t.isBetweenResults(c) {
+			continue
+		}
+		wasPostponed := c.isPostponed
+		c.isPostponed = false
 		// An alarm may also be due because the task's previous owner has postponed it.
-		if !postponed.streamTime && c.Now() < c.nextAlarm {
+		if !wasPostponed && c.Now() < c.nextAlarm {
 			continue
 		}
 		// A commit may have raised the watermarks since, and the output of a timer must not be late.
@@ -149,7 +168,8 @@ func (t *Task) firePostponedTimers() error {
 			return err
 		}
 	}
-	if postponed.wallClock {
+	if t.isWallClockPostponed {
+		t.isWallClockPostponed = false
 		return t.fireWallClock()
 	}
 	return nil

@@ -74,9 +74,12 @@ type Flow struct {
 	Copies []*Flow
 	// CopyOf has the detours for which this repartition topic is one of the Copies, or leads to one.
 	CopyOf []*Flow
-	// HasRetimedCopies is set for a topic with CopyOf if a processor in the writing task may change
-	// the timestamps of its records.
+	// HasRetimedCopies is set for a topic with CopyOf if its records must not be merged before the
+	// time of their input record, although their timestamps may be earlier.
 	HasRetimedCopies bool
+	// StateInputs is set for a topic with CopyOf if its records result from state that copies have
+	// changed. It has the sources of the writing task that reach that state or the topic.
+	StateInputs []*Flow
 }
 
 // WatermarkInputs lists what may still deliver old records to a node of a task. The node's watermark

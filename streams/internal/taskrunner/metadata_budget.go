@@ -95,6 +95,9 @@ func requiredEntries(sub *Subtopology) []string {
 		names = append(names, committedTimeEntry(storeName))
 	}
 	for _, source := range sub.Sources {
+		if source.Flow.IsDetour {
+			names = append(names, feederTimeEntry(source.Flow))
+		}
 		if sub.commitsLastOrigin(source.Flow) {
 			names = append(names, lastOriginEntry(source.Flow))
 		}

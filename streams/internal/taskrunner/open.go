@@ -33,6 +33,7 @@ func (w *Worker) openTask(t *Task) error {
 	t.openSinks()           // creates the watermarks of the outputs
 	t.openProcessorClocks() // creates the event times of the user's processors
 	t.openDetours()         // prepares the topics through which the task sends records to itself
+	t.openStateCauses()     // restores which records of such topics the state depends on
 	newHandlers := t.sub.Open(t)
 	w.activity.enter(nil)
 	if err := cmp.Or(t.fatal, t.lifecycleError()); err != nil {

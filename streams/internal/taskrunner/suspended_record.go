@@ -72,6 +72,7 @@ func (t *Task) Suspend() SuspendedRecord {
 				causes:         slices.Clone(in.causes),
 				mergeDelay:     in.mergeDelay,
 				continuesInput: in.continuesInput,
+				trigger:        in.trigger,
 			},
 			suspended: true,
 		}

@@ -51,7 +51,8 @@ type Task struct {
 	// task that has detours numbers its steps, which are its records and commits; see
 	// detour_order.go.
 	detours     []*detour
-	stepCounter *step // the latest step that has begun; it is committed in metadata, and is nil without detours
+	stepCounter *step          // the latest step that has begun; it is committed in metadata, and is nil without detours
+	stateCauses []*stateCauses // for each topic to which the task writes copies from its state
 
 	// The state. A commit makes the stores, the metadata and the input positions durable together.
 	stores     []*Store
@@ -68,9 +69,10 @@ type Task struct {
 	clocks          []*Clock          // the event times of the operators, in topological order
 	processorClocks []*ProcessorClock // those of the clocks that drive the user's processors
 
-	timers    []*Timer        // periodic
-	alarms    []*Alarm        // one-shot
-	postponed postponedTimers // until a detour has delivered all results of an input record
+	timers []*Timer // periodic
+	alarms []*Alarm // one-shot
+	// isWallClockPostponed is set if a timer waits for a detour to deliver all results of a record.
+	isWallClockPostponed bool
 
 	recordWaiters []recordWaiter // usually none
 
@@ -290,9 +292,11 @@ func (t *Task) process(limit int, startsRound bool) (failed *Input, n int, err e
 func (t *Task) advanceToRecord(in *Input) error {
 	t.StreamTime = max(t.StreamTime, in.Time)
 	in.observe()
-	isBetweenResults := false
 	if len(t.detours) > 0 {
-		isBetweenResults = t.startRecordStep(in)
+		t.startRecordStep(in)
+	}
+	for _, c := range t.stateCauses {
+		c.observe(in)
 	}
 	if len(t.recordWaiters) > 0 {
 		if err := t.notifyRecordWaiters(in); err != nil {
@@ -308,7 +312,7 @@ func (t *Task) advanceToRecord(in *Input) error {
 	}
 	for _, c := range t.processorClocks {
 		isAlarmDue := c.Observe(in.Time) >= c.nextAlarm
-		if !isAlarmDue || isBetweenResults {
+		if !isAlarmDue || c.isRecordBetweenResults {
 			continue
 		}
 		if err := t.fireAlarms(c, c.Now()); err != nil {
@@ -348,7 +352,31 @@ func (t *Task) StreamTimeOf(node string) moldau.Timestamp {
 
 // InWallClockTimer reports whether the task is running a wall-clock timer, or processing a record that
 // such a timer has forwarded.
-func (t *Task) InWallClockTimer() bool { return t.inWallClockTimer }
+func (t *Task) InWallClockTimer() bool { return t.trigger() == wallClockTrigger }
+
+// InTimer is like InWallClockTimer for any timer, and for the Init of a processor.
+func (t *Task) InTimer() bool { return t.trigger() != recordTrigger }
+
+// trigger says what has started the work of a task. The values are written to detours.
+type trigger int64
+
+const (
+	recordTrigger    trigger = 0 // also if an operator has buffered the record or its update
+	timerTrigger     trigger = 1
+	wallClockTrigger trigger = 2
+)
+
+func (t *Task) trigger() trigger {
+	switch {
+	case t.inWallClockTimer:
+		return wallClockTrigger
+	case t.In != nil:
+		return t.In.trigger
+	case t.emittingBuffered:
+		return recordTrigger
+	}
+	return timerTrigger
+}
 
 // EmittingBuffered reports whether the task is emitting updates that were buffered until a commit
 // or until a clock advanced without a record. Such updates can date from any time since the last

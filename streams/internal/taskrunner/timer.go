@@ -82,6 +82,9 @@ func (t *Task) fireTimers(clock *ProcessorClock, now moldau.Timestamp) error {
 		if timer.clock != clock || timer.next > now || timer.next == maxTimestamp {
 			continue
 		}
+		if wallClock && t.postponeWallClock(timer.node) {
+			continue
+		}
 		// If the next commit fails, this callback may be at fault instead of a record.
 		t.uncommitted.wallClockFired = t.uncommitted.wallClockFired || wallClock
 		// Skip the deadlines that were missed, and keep the phase.
@@ -107,10 +110,6 @@ func (t *Task) runCallback(node string, f func(at moldau.Timestamp) error, now m
 // fireWallClock fires the due wall-clock timers, and then the alarms, which are one-shot timers.
 func (t *Task) fireWallClock() error {
 	if t.isTimeSuspended() {
-		return nil
-	}
-	if t.isBetweenResults() {
-		t.postponed.wallClock = true
 		return nil
 	}
 	t.inWallClockTimer = true

@@ -1,0 +1,143 @@
+package streams
+
+import (
+	"slices"
+
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+)
+
+// The copies of a detour's records are the results of the same input that reach the task through
+// repartition topics. Each names the records that it must not overtake, which are its causes. This
+// file finds the topics that have copies, and the tasks that must remember the causes of their state.
+
+// describeCopiesOfDetours tells the runtime which topics have the copies of each detour's records.
+func (g *flowGraph) describeCopiesOfDetours() {
+	for _, detour := range filterNodes(g.sources, (*node).isDetour) {
+		flow := g.flows[detour]
+		for _, source := range g.copySources(detour) {
+			flow.Copies = append(flow.Copies, g.flows[source])
+		}
+		behindState := g.sourcesBehindState(detour)
+		for _, source := range behindState {
+			g.flows[source].StateInputs = g.sourceFlows(g.contributorsInTask(source))
+		}
+		for _, source := range g.sourcesOnPathsOfCopies(detour) {
+			copies := g.flows[source]
+			copies.CopyOf = append(copies.CopyOf, flow)
+			// A copy that reached state before the time of its cause would delay all later results.
+			if len(behindState) > 0 || hasProcessor(ancestorsInTask(g.otherEndOfTopic(source, sinkNode)...)) {
+				copies.HasRetimedCopies = true
+			}
+		}
+	}
+}
+
+// addCausesStores gives sub, which consists of nodes, a store for each topic that it writes from state.
+func (g *flowGraph) addCausesStores(sub *taskrunner.Subtopology, nodes []*node) {
+	for _, source := range g.sources {
+		inputs := g.flows[source].StateInputs
+		if len(inputs) == 0 || !sharesNode(nodes, g.otherEndOfTopic(source, sinkNode)) {
+			continue
+		}
+		name := source.topic + taskrunner.CausesStoreSuffix
+		sub.Stores = append(sub.Stores, taskrunner.StoreSpec{Name: name, Changelog: true, Auxiliary: true})
+		sub.AuxiliaryInputs[name] = inputs
+	}
+}
+
+// whyCausesAreLost returns why a task cannot tell the causes of the copies that it writes from its state,
+// or "". It takes those of all records so far, so it must process them in order and completely.
+func (g *flowGraph) whyCausesAreLost(detour *node) string {
+	behindState := g.sourcesBehindState(detour)
+	if len(behindState) == 0 {
+		return ""
+	}
+	const prefix = "records pass state between two repartition topics, and "
+	for _, source := range g.sourcesOnPathsOfCopies(detour) {
+		for _, n := range g.contributorsInTask(source) {
+			// Such markers must be merged at their own time, which precedes that of their causes.
+			if n.recordsViewUpdates && slices.ContainsFunc(ancestorsInTask(n), (*node).emitsByClock) {
+				return prefix + n.name + " gets updates by a clock: " + directBranchRemedy
+			}
+		}
+	}
+	results := g.resultsOfFeeders(detour)
+	for _, source := range behindState {
+		for _, n := range g.contributorsInTask(source) {
+			isBehindN := func(feeder *node) bool { return g.runsAheadOf(n, feeder) }
+			runsAhead := n.kind == sourceNode && slices.ContainsFunc(g.sourcesFeeding(source), isBehindN)
+			hasTableAhead := n.letsTableRunAhead() && sharesNode(n.joinedWith, results)
+			if n.async || runsAhead || hasTableAhead {
+				return prefix + n.name + " lets later records run ahead there: " + directBranchRemedy
+			}
+		}
+		if cause := whyInvalidTopic(source.topic + taskrunner.CausesStoreSuffix + "-changelog"); cause != "" {
+			return cause
+		}
+	}
+	return ""
+}
+
+// sourcesBehindState returns the sourcesOnPathsOfCopies whose records result from state that the copies
+// in an earlier topic have changed.
+func (g *flowGraph) sourcesBehindState(detour *node) []*node {
+	results := g.resultsOfFeeders(detour)
+	keepsCopies := func(n *node) bool {
+		isBehindTopic := sharesNode(upstreamSourcesInTask(n), results)
+		// A join without a grace period stores nothing, but its table may store copies.
+		if g.isStreamTableJoin(n) && n.maxOutputDelay == 0 {
+			return isBehindTopic && sharesNode(n.joinedWith, results)
+		}
+		return isBehindTopic && (n.isTable || n.isUserProcessor || len(n.stores) > 0)
+	}
+	return filterNodes(g.sourcesOnPathsOfCopies(detour), func(source *node) bool {
+		return slices.ContainsFunc(g.contributorsInTask(source), keepsCopies)
+	})
+}
+
+// sourcesOnPathsOfCopies returns the sources through which the records before a detour affect its
+// copySources, including those.
+func (g *flowGraph) sourcesOnPathsOfCopies(detour *node) []*node {
+	results := g.resultsOfFeeders(detour)
+	previous := func(source *node) []*node {
+		isOnPath := func(n *node) bool { return n.kind == sourceNode && slices.Contains(results, n) }
+		return filterNodes(g.contributorsInTask(source), isOnPath)
+	}
+	return reachable(previous, g.copySources(detour)...)
+}
+
+// contributorsInTask returns the nodes of the writing task on which the records of source depend. They
+// are the ancestors of its sinks, and those of the nodes that write the stores on the way.
+func (g *flowGraph) contributorsInTask(source *node) []*node {
+	inputs := func(n *node) []*node {
+		writers := filterNodes(g.nodes, func(other *node) bool {
+			return !g.isStreamTableJoin(other) && g.competeForStore(n, other) && !other.onlyReadsStoresOf(n)
+		})
+		return slices.Concat(filterNodes(n.parents, func(parent *node) bool { return !parent.global }), writers)
+	}
+	return reachable(inputs, g.otherEndOfTopic(source, sinkNode)...)
+}
+
+// onlyReadsStoresOf reports whether all stores that n shares with other belong to tables that n reads.
+func (n *node) onlyReadsStoresOf(other *node) bool {
+	isTableOrInput := func(a *node) bool { return a.isTable || a.cogroup != nil }
+	tables := filterNodes(ancestorsInTask(n.joinedWith...), isTableOrInput)
+	mayWrite := func(s *storeSpec) bool { return slices.Contains(other.stores, s) && len(usersOf(s, tables)) == 0 }
+	return n.cogroup == nil && !n.appliesViewMarkers && !slices.ContainsFunc(n.stores, mayWrite)
+}
+
+// resultsOfFeeders returns the nodes that the records of the sources before a detour reach, on any path.
+func (g *flowGraph) resultsOfFeeders(detour *node) []*node {
+	var children []*node
+	for _, feeder := range g.sourcesFeeding(detour) {
+		children = append(children, feeder.children...)
+	}
+	return reachable(g.successors, children...)
+}
+
+// copySources returns the sources that deliver results of the records before a detour, and that must
+// stay in order with that detour.
+func (g *flowGraph) copySources(detour *node) []*node {
+	results := g.resultsOfFeeders(detour)
+	return filterNodes(g.inOrderWith[detour], func(source *node) bool { return slices.Contains(results, source) })
+}
