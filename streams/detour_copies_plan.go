@@ -17,6 +17,9 @@ func (g *flowGraph) describeCopiesOfDetours() {
 		for _, source := range g.copySources(detour) {
 			flow.Copies = append(flow.Copies, g.flows[source])
 		}
+		for _, view := range g.viewsReadByCopies(detour) {
+			flow.Views = append(flow.Views, view.name)
+		}
 		behindState := g.sourcesBehindState(detour)
 		for _, source := range behindState {
 			g.flows[source].StateInputs = g.sourceFlows(g.contributorsInTask(source))
@@ -136,8 +139,62 @@ func (g *flowGraph) resultsOfFeeders(detour *node) []*node {
 }
 
 // copySources returns the sources that deliver results of the records before a detour, and that must
-// stay in order with that detour.
+// stay in order with that detour. They include the markers of the viewsReadByCopies.
 func (g *flowGraph) copySources(detour *node) []*node {
 	results := g.resultsOfFeeders(detour)
-	return filterNodes(g.inOrderWith[detour], func(source *node) bool { return slices.Contains(results, source) })
+	ordered := slices.Clone(g.inOrderWith[detour])
+	for _, view := range g.viewsReadByCopies(detour) {
+		consumers := filterNodes(usersOf(view, g.nodes), func(n *node) bool { return n.appliesViewMarkers })
+		ordered = append(ordered, upstreamSourcesInTask(consumers...)...)
+	}
+	return filterNodes(g.sources, func(source *node) bool {
+		return slices.Contains(ordered, source) && slices.Contains(results, source)
+	})
+}
+
+// joinsReadingAhead returns the joins that copies pass before they meet the records of their detour, and
+// whose table runs ahead with results of the same input.
+func (g *flowGraph) joinsReadingAhead(detour *node) []*node {
+	results := g.resultsOfFeeders(detour)
+	behind := descendantsInTask(detour)
+	meetsDetour := func(n *node) bool {
+		return slices.ContainsFunc(behind, func(other *node) bool { return other == n || g.competeForStore(n, other) })
+	}
+	return filterNodes(results, func(n *node) bool {
+		if !n.letsTableRunAhead() || !sharesNode(n.joinedWith, results) || slices.Contains(behind, n) {
+			return false
+		}
+		isInOrder := sharesNode(upstreamSourcesInTask(n), g.inOrderWith[detour])
+		return isInOrder && slices.ContainsFunc(descendantsInTask(n), meetsDetour)
+	})
+}
+
+// viewsReadByCopies returns the stores of the views that give the joinsReadingAhead those results.
+func (g *flowGraph) viewsReadByCopies(detour *node) (views []*storeSpec) {
+	results := g.resultsOfFeeders(detour)
+	for _, join := range g.joinsReadingAhead(detour) {
+		views = append(views, join.viewStores...)
+	}
+	return slices.DeleteFunc(views, func(view *storeSpec) bool { return !slices.Contains(results, view.auxiliaryOf) })
+}
+
+// whyCopiesReadAhead returns why a copy could read the update of a record that is still in the detour, or
+// "". A view prevents that if each update happens in the step of its input record.
+func (g *flowGraph) whyCopiesReadAhead(detour *node) string {
+	const effect = " could show a record its own update, because it runs ahead of a join: " + directBranchRemedy
+	for _, join := range g.joinsReadingAhead(detour) {
+		if join.readsVersionHistory {
+			return join.joinedWith[0].name + effect
+		}
+	}
+	feeders := g.sourcesFeeding(detour)
+	takesOtherSteps := func(n *node) bool {
+		return n.emitsByClock() || (n.kind == sourceNode && !slices.Contains(feeders, n))
+	}
+	for _, view := range g.viewsReadByCopies(detour) {
+		if slices.ContainsFunc(ancestorsInTask(view.auxiliaryOf), takesOtherSteps) {
+			return view.auxiliaryOf.name + effect
+		}
+	}
+	return ""
 }

@@ -259,7 +259,8 @@ func (g *flowGraph) changesTies(source *node, before *flowGraph) bool {
 
 // whyOrderChanges returns why the detour source would change when records are processed, or "".
 func (g *flowGraph) whyOrderChanges(source *node) string {
-	if cause := cmp.Or(g.whyClockCannotPrecede(source), g.whyCausesAreLost(source)); cause != "" {
+	cause := cmp.Or(g.whyClockCannotPrecede(source), g.whyCausesAreLost(source), g.whyCopiesReadAhead(source))
+	if cause != "" {
 		return cause
 	}
 	target := source.children[0].name

@@ -20,8 +20,10 @@ import (
 // A store key is a number of eight bytes, followed by the table's key. The row with number 0
 // (rangeRow) has the range of the numbers in the queue, and a tag that identifies the table. Each
 // other row is an update: it has the update's timestamp, and the encoded value that it replaced,
-// which is never empty: its first byte says whether the key had a row.
+// which is never empty: its first byte says whether the key had a row. A stepField may precede it.
 type pendingUpdates struct {
+	task  *taskrunner.Task
+	name  string // of the store
 	cache *entryCache[string, string]
 	tag   []byte
 	key   []byte // scratch
@@ -41,7 +43,13 @@ const (
 
 func openPendingUpdates(t *taskrunner.Task, spec *storeSpec, reader *node) *pendingUpdates {
 	cache := openEntryCache(t, spec, serde.String, serde.String, reader /* owner */)
-	return &pendingUpdates{cache: cache, tag: tagOfView(spec), visibleTime: t.CommittedTime(spec.name)}
+	return &pendingUpdates{
+		task:        t,
+		name:        spec.name,
+		cache:       cache,
+		tag:         tagOfView(spec),
+		visibleTime: t.CommittedTime(spec.name),
+	}
 }
 
 // tagOfView returns a hash of the name of the store whose updates spec holds.
@@ -86,14 +94,14 @@ func (p *pendingUpdates) add(key []byte, at moldau.Timestamp, replaced string) e
 		if last.time < at {
 			break
 		}
-		replaced = last.value
+		_, replaced = cutStep(last.value)
 		p.set(last, "", at)
 	}
 	row, err := p.find(key, queue.end)
 	if err != nil {
 		return err
 	}
-	p.set(row, replaced, at)
+	p.set(row, prependStep(p.task.StepOfViewUpdate(p.name), replaced), at)
 	queue.end++
 	return p.saveRange(key, queue, at)
 }
@@ -111,9 +119,11 @@ func (p *pendingUpdates) advance(key []byte, to moldau.Timestamp) (replaced stri
 		if err != nil {
 			return "", err
 		}
+		step, value := cutStep(row.value)
+		isHidden := row.time > to || p.task.HidesViewUpdate(p.name, step)
 		// Without transactions, a restore may find only some rows of a commit.
-		if row.present && row.time > to {
-			replaced = row.value
+		if row.present && isHidden {
+			replaced = value
 			break
 		}
 		if row.present {
@@ -125,6 +135,25 @@ func (p *pendingUpdates) advance(key []byte, to moldau.Timestamp) (replaced stri
 		return replaced, nil
 	}
 	return replaced, p.saveRange(key, remaining, to)
+}
+
+// stepField starts an update that also stays pending while its input record is in a detour. The number
+// of the task's step follows.
+const stepField = expiringField + 1
+
+func prependStep(step int64, replaced string) string {
+	if step == 0 {
+		return replaced
+	}
+	return string(binary.BigEndian.AppendUint64([]byte{stepField}, uint64(step))) + replaced
+}
+
+func cutStep(update string) (step int64, replaced string) {
+	const end = 1 + numberBytes
+	if len(update) <= end || update[0] != stepField {
+		return 0, update
+	}
+	return int64(binary.BigEndian.Uint64([]byte(update[1:end]))), update[end:]
 }
 
 func (p *pendingUpdates) loadRange(key []byte) (updateRange, error) {

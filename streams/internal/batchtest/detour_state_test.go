@@ -11,8 +11,8 @@ import (
 	"github.com/moldau/moldau/streams/state"
 )
 
-// tablesBehindState has tables that the records of a stream reach through state between two
-// repartition topics. No two of those records may have the same timestamp.
+// tablesBehindState has tables that the records of a stream reach through state behind a
+// repartition topic. No two of those records may have the same timestamp.
 func tablesBehindState() map[string]func(loopInput, *generatedStream) generatedTable {
 	return map[string]func(loopInput, *generatedStream) generatedTable{
 		"groups of sums": func(in loopInput, s *generatedStream) generatedTable {
@@ -32,6 +32,12 @@ func tablesBehindState() map[string]func(loopInput, *generatedStream) generatedT
 		"foreign key of sums": func(in loopInput, s *generatedStream) generatedTable {
 			latest := generatedTable{Table: s.ToTable(), updates: sortByTime(s.want)}
 			return in.foreignKeyHistory(latest, in.sumsByNewKey(s))
+		},
+		"sums of lookups": func(in loopInput, s *generatedStream) generatedTable {
+			rows := filterStream(s, func(v int64) bool { return timeOf(v)%4 == 0 })
+			others := filterStream(s, func(v int64) bool { return timeOf(v)%4 != 0 })
+			found := lookUp(in.rekey(others), generatedTable{Table: rows.ToTable(), updates: sortByTime(rows.want)})
+			return generatedTable{Table: found.GroupByKey().Reduce(sum), updates: batchFold(found.want, sum)}
 		},
 		"latest window": func(in loopInput, s *generatedStream) generatedTable {
 			const size = 50
@@ -104,6 +110,11 @@ func positionsByForeignKey(s valueStream) valueTable {
 	})
 }
 
+// positionsFromView is like latestPositions for the rows that the copies find in a table of s.
+func positionsFromView(s valueStream) valueTable {
+	return streams.JoinTable(byPayee(s), s.ToTable(), func(_, row int64) int64 { return positionOf(row) }).ToTable()
+}
+
 // findOwnUpdates has a result for each record of s that finds its own position, or a later one.
 func findOwnUpdates(s valueStream, latest valueTable) *generatedStream {
 	leads := streams.JoinTable(s, latest, func(v, row int64) int64 { return row - positionOf(v) })
@@ -132,7 +143,7 @@ func copiesThroughState() map[string]func(valueStream) valueStream {
 // State must not let a record find its own update, whatever the timestamps are.
 func TestRecordPrecedesCopiesFromState(t *testing.T) {
 	t.Parallel()
-	tables := map[string]func(valueStream) valueTable{"foreign key": positionsByForeignKey}
+	tables := map[string]func(valueStream) valueTable{"foreign key": positionsByForeignKey, "view": positionsFromView}
 	for name, path := range copiesThroughState() {
 		tables[name] = func(s valueStream) valueTable { return latestPositions(path(s)) }
 	}
@@ -159,8 +170,40 @@ func TestRecordPrecedesCopiesFromState(t *testing.T) {
 					t.Errorf("the plan takes turns: %v; error %v", takesTurns(plan), err)
 				}
 				r.expectNothingLeft()
+				r.expectEmptyStores("-pending")
 			})
 		}
+	}
+}
+
+// A view that hides updates for a detour must not make a foreign-key join keep an old result.
+func TestForeignKeyJoinWithDetourConverges(t *testing.T) {
+	t.Parallel()
+	for seed := range max(4, *loopSeeds/3) {
+		in := newLoopInput(seed, 0)
+		s := in.stream()
+		in.addDisorderedInput(120)
+		for _, e := range in.input {
+			s.want = append(s.want, e.event)
+		}
+		joined := in.joinForeignKey(generatedTable{Table: s.ToTable(), updates: s.want}, in.sumsByNewKey(s))
+		lookUp(s, joined)
+		r, plan := in.start(t, derive(joined.ToStream(), lastByKey(joined.updates), "rows"))
+		r.outputs[0].table = true
+		for part := range slices.Chunk(in.input, 20) {
+			for _, e := range part {
+				r.send(e)
+			}
+			r.takeRandomStep()
+			if seed%2 == 1 {
+				r.restartWithArrivalOrder(r.IntN(2) == 0)
+			}
+		}
+		r.settle()
+		if err := r.compare(true, r.read); err != nil || takesTurns(plan) {
+			t.Errorf("seed %d: the plan takes turns: %v; error %v", seed, takesTurns(plan), err)
+		}
+		r.expectEmptyStores("-pending")
 	}
 }
 

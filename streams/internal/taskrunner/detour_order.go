@@ -161,7 +161,9 @@ func (t *Task) blockingDetour(in *Input) *detour {
 	}
 	for _, d := range in.copiedDetours {
 		cause, isCopy := findCause(in.causes, d.id, t.ID.Partition)
-		if !isCopy || t.hasPassed(d, cause) {
+		// Without a cause, the reader of a view waits only until the task knows the state of the detour.
+		mayWait := isCopy || len(d.flow.Views) > 0
+		if !mayWait || t.hasPassed(d, cause) {
 			continue
 		}
 		if cause >= *t.stepCounter { // a crashed owner with a faster wall clock has written the copy
