@@ -8,7 +8,8 @@ import (
 
 // The copies of a detour's records are the results of the same input that reach the task through
 // repartition topics. Each names the records that it must not overtake, which are its causes. This
-// file finds the topics that have copies, and the tasks that must remember the causes of their state.
+// file finds the topics that have copies, and the tasks that must remember the causes of their
+// state.
 
 // describeCopiesOfDetours tells the runtime which topics have the copies of each detour's records.
 func (g *flowGraph) describeCopiesOfDetours() {
@@ -35,7 +36,8 @@ func (g *flowGraph) describeCopiesOfDetours() {
 	}
 }
 
-// addCausesStores gives sub, which consists of nodes, a store for each topic that it writes from state.
+// addCausesStores gives sub, which consists of nodes, a store for each topic that it writes from
+// state.
 func (g *flowGraph) addCausesStores(sub *taskrunner.Subtopology, nodes []*node) {
 	for _, source := range g.sources {
 		inputs := g.flows[source].StateInputs
@@ -48,8 +50,9 @@ func (g *flowGraph) addCausesStores(sub *taskrunner.Subtopology, nodes []*node) 
 	}
 }
 
-// whyCausesAreLost returns why a task cannot tell the causes of the copies that it writes from its state,
-// or "". It takes those of all records so far, so it must process them in order and completely.
+// whyCausesAreLost returns why a task cannot tell the causes of the copies that it writes from its
+// state, or "". It takes those of all records so far, so it must process them in order and
+// completely.
 func (g *flowGraph) whyCausesAreLost(detour *node) string {
 	behindState := g.sourcesBehindState(detour)
 	if len(behindState) == 0 {
@@ -81,8 +84,8 @@ func (g *flowGraph) whyCausesAreLost(detour *node) string {
 	return ""
 }
 
-// sourcesBehindState returns the sourcesOnPathsOfCopies whose records result from state that the copies
-// in an earlier topic have changed.
+// sourcesBehindState returns the sourcesOnPathsOfCopies whose records result from state that the
+// copies in an earlier topic have changed.
 func (g *flowGraph) sourcesBehindState(detour *node) []*node {
 	results := g.resultsOfFeeders(detour)
 	keepsCopies := func(n *node) bool {
@@ -109,8 +112,8 @@ func (g *flowGraph) sourcesOnPathsOfCopies(detour *node) []*node {
 	return reachable(previous, g.copySources(detour)...)
 }
 
-// contributorsInTask returns the nodes of the writing task on which the records of source depend. They
-// are the ancestors of its sinks, and those of the nodes that write the stores on the way.
+// contributorsInTask returns the nodes of the writing task on which the records of source depend.
+// They are the ancestors of its sinks, and those of the nodes that write the stores on the way.
 func (g *flowGraph) contributorsInTask(source *node) []*node {
 	inputs := func(n *node) []*node {
 		writers := filterNodes(g.nodes, func(other *node) bool {
@@ -121,7 +124,8 @@ func (g *flowGraph) contributorsInTask(source *node) []*node {
 	return reachable(inputs, g.otherEndOfTopic(source, sinkNode)...)
 }
 
-// onlyReadsStoresOf reports whether all stores that n shares with other belong to tables that n reads.
+// onlyReadsStoresOf reports whether all stores that n shares with other belong to tables that n
+// reads.
 func (n *node) onlyReadsStoresOf(other *node) bool {
 	isTableOrInput := func(a *node) bool { return a.isTable || a.cogroup != nil }
 	tables := filterNodes(ancestorsInTask(n.joinedWith...), isTableOrInput)
@@ -129,7 +133,8 @@ func (n *node) onlyReadsStoresOf(other *node) bool {
 	return n.cogroup == nil && !n.appliesViewMarkers && !slices.ContainsFunc(n.stores, mayWrite)
 }
 
-// resultsOfFeeders returns the nodes that the records of the sources before a detour reach, on any path.
+// resultsOfFeeders returns the nodes that the records of the sources before a detour reach, on any
+// path.
 func (g *flowGraph) resultsOfFeeders(detour *node) []*node {
 	var children []*node
 	for _, feeder := range g.sourcesFeeding(detour) {
@@ -138,8 +143,8 @@ func (g *flowGraph) resultsOfFeeders(detour *node) []*node {
 	return reachable(g.successors, children...)
 }
 
-// copySources returns the sources that deliver results of the records before a detour, and that must
-// stay in order with that detour. They include the markers of the viewsReadByCopies.
+// copySources returns the sources that deliver results of the records before a detour, and that
+// must stay in order with that detour. They include the markers of the viewsReadByCopies.
 func (g *flowGraph) copySources(detour *node) []*node {
 	results := g.resultsOfFeeders(detour)
 	ordered := slices.Clone(g.inOrderWith[detour])
@@ -152,8 +157,8 @@ func (g *flowGraph) copySources(detour *node) []*node {
 	})
 }
 
-// joinsReadingAhead returns the joins that copies pass before they meet the records of their detour, and
-// whose table runs ahead with results of the same input.
+// joinsReadingAhead returns the joins that copies pass before they meet the records of their
+// detour, and whose table runs ahead with results of the same input.
 func (g *flowGraph) joinsReadingAhead(detour *node) []*node {
 	results := g.resultsOfFeeders(detour)
 	behind := descendantsInTask(detour)
@@ -178,8 +183,8 @@ func (g *flowGraph) viewsReadByCopies(detour *node) (views []*storeSpec) {
 	return slices.DeleteFunc(views, func(view *storeSpec) bool { return !slices.Contains(results, view.auxiliaryOf) })
 }
 
-// whyCopiesReadAhead returns why a copy could read the update of a record that is still in the detour, or
-// "". A view prevents that if each update happens in the step of its input record.
+// whyCopiesReadAhead returns why a copy could read the update of a record that is still in the
+// detour, or "". A view prevents that if each update happens in the step of its input record.
 func (g *flowGraph) whyCopiesReadAhead(detour *node) string {
 	const effect = " could show a record its own update, because it runs ahead of a join: " + directBranchRemedy
 	for _, join := range g.joinsReadingAhead(detour) {

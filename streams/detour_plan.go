@@ -64,7 +64,8 @@ func (b *Builder) whyUnsuitable(groups []detourGroup) map[*node]string {
 				"timestamps: %s", source.topic, directBranchRemedy))
 		}
 	}
-	// An asynchronous operator must neither lose its concurrency, nor gain some that a timer would notice.
+	// An asynchronous operator must neither lose its concurrency, nor gain some that a timer would
+	// notice.
 	areSynchronous := synchronousNodes(g.nodes)
 	for _, n := range g.nodes {
 		if slices.Contains(wereSynchronous, n) != slices.Contains(areSynchronous, n) {
@@ -231,8 +232,8 @@ func (g *flowGraph) mergesWithOwnOrigin(source *node) bool {
 	return sharesNode(reachable(beforeDetour, source), reachable(beforeDetour, g.inOrderWith[source]...))
 }
 
-// changesTies reports whether a record of source and an update of a table that it looks up have another
-// order at equal timestamps than in before, which is the graph without the new detours.
+// changesTies reports whether a record of source and an update of a table that it looks up have
+// another order at equal timestamps than in before, which is the graph without the new detours.
 func (g *flowGraph) changesTies(source *node, before *flowGraph) bool {
 	isNew := func(n *node) bool { return before.flows[n] == nil }
 	feedersIfNew := func(n *node) []*node {
@@ -273,9 +274,10 @@ func (g *flowGraph) whyOrderChanges(source *node) string {
 	return ""
 }
 
-// whyClockCannotPrecede returns why an operator that emits records by its clock rules out the detour
-// behind it, or "". The watermark of the detour waits for that clock. Other clocks can then only wait
-// for the detour as a whole, and some must not, because they could end up waiting for each other.
+// whyClockCannotPrecede returns why an operator that emits records by its clock rules out the
+// detour behind it, or "". The watermark of the detour waits for that clock. Other clocks can then
+// only wait for the detour as a whole, and some must not, because they could end up waiting for
+// each other.
 func (g *flowGraph) whyClockCannotPrecede(detour *node) string {
 	const remedy = ": put Repartition behind it, before the stream branches"
 	for _, n := range ancestorsInTask(detour.detourFrom...) {
@@ -292,8 +294,8 @@ func (g *flowGraph) whyClockCannotPrecede(detour *node) string {
 	return ""
 }
 
-// overtakesLookups reports whether the records of a delayed detour look up a table that changes by its
-// clock, and that does not always wait for them.
+// overtakesLookups reports whether the records of a delayed detour look up a table that changes by
+// its clock, and that does not always wait for them.
 func (g *flowGraph) overtakesLookups(table, detour *node) bool {
 	behind := descendantsInTask(detour)
 	if table.suppressesWindows() {

@@ -13,8 +13,9 @@ import (
 // that use it. This file gives each of them a clock that waits for those holders and no others. Equal
 // sets of holders share a clock, because each clock takes room in the offset metadata.
 //
-// A clock also waits for the sources of all processors of its task, except that a processor which runs
-// ahead of a detour does not wait for that or for its copies. Its timers would fall behind its records.
+// A clock also waits for the sources of all processors of its task, except that a processor which
+// runs ahead of a detour does not wait for that or for its copies. Its timers would fall behind its
+// records.
 
 // describeProcessorClocks adds the clocks of the processors among the nodes to sub.
 func (g *flowGraph) describeProcessorClocks(sub *taskrunner.Subtopology, nodes []*node) {
@@ -24,7 +25,8 @@ func (g *flowGraph) describeProcessorClocks(sub *taskrunner.Subtopology, nodes [
 	}
 	// This clock waits for no holders. Earlier versions of the library have no other, so it is kept
 	// up to date even if no processor uses it.
-	sub.Operators[taskrunner.StreamTimeOperator] = g.processorTime(nodes, processors[0], nil /* holders */, nil /* behind */)
+	common := g.processorTime(nodes, processors[0], nil /* holders */, nil /* behind */)
+	sub.Operators[taskrunner.StreamTimeOperator] = common
 	clockFor := func(users ...*node) (name string) {
 		holders := holdersBefore(users, nodes)
 		behind := g.sourcesBehind(users, processors)
@@ -60,7 +62,8 @@ func holdersBefore(processors, nodes []*node) []*node {
 	return filterNodes(nodes, func(n *node) bool { return n.holdsRecords() && slices.Contains(upstream, n) })
 }
 
-// sourcesBehind returns the sources of a task's processors of which a detour lets the users run ahead.
+// sourcesBehind returns the sources of a task's processors of which a detour lets the users run
+// ahead.
 func (g *flowGraph) sourcesBehind(users, processors []*node) []*node {
 	var results []*node
 	for _, detour := range filterNodes(g.sources, (*node).isDetour) {
@@ -74,8 +77,8 @@ func (g *flowGraph) sourcesBehind(users, processors []*node) []*node {
 	})
 }
 
-// processorClockName returns the name under which a clock is committed. differences has the holders that
-// it waits for, and the sources that it does not wait for.
+// processorClockName returns the name under which a clock is committed. differences has the holders
+// that it waits for, and the sources that it does not wait for.
 func processorClockName(differences []*node) string {
 	if len(differences) == 0 {
 		return taskrunner.StreamTimeOperator

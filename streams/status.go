@@ -39,8 +39,8 @@ type Watermark struct {
 	// Operator is a name in Topology.Describe, or "processors" for the processors of the task.
 	// Processors behind an operator that emits records later, such as a left join or a final
 	// window, have an earlier watermark, which is called "processors-after-" and that operator's
-	// name. Those that run ahead of a -detour topic have a later one, whose name ends in "-with-" and
-	// that of the first of them.
+	// name. Those that run ahead of a -detour topic have a later one, whose name ends in "-with-"
+	// and that of the first of them.
 	Operator string
 	Time     time.Time // zero while it is unknown
 	// HeldBy is the partition that the watermark waits for, such as "orders-3". It is empty if all

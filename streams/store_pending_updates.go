@@ -137,8 +137,8 @@ func (p *pendingUpdates) advance(key []byte, to moldau.Timestamp) (replaced stri
 	return replaced, p.saveRange(key, remaining, to)
 }
 
-// stepField starts an update that also stays pending while its input record is in a detour. The number
-// of the task's step follows.
+// stepField starts an update that also stays pending while its input record is in a detour. The
+// number of the task's step follows.
 const stepField = expiringField + 1
 
 func prependStep(step int64, replaced string) string {

@@ -78,8 +78,8 @@ func (g *flowGraph) describeLoop(source *node) string {
 		source.topic)
 }
 
-// tableJoinedWithResults returns a table whose updates reach source, and that is joined with a table
-// behind source, or nil. A detour cannot delay it, but can delay the input of a copy.
+// tableJoinedWithResults returns a table whose updates reach source, and that is joined with a
+// table behind source, or nil. A detour cannot delay it, but can delay the input of a copy.
 func (g *flowGraph) tableJoinedWithResults(source *node) *node {
 	upstream := reachable(g.predecessors, source)
 	for _, side := range filterNodes(descendantsInTask(source), g.hasTableInput) {

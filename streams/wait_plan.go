@@ -55,8 +55,8 @@ func (g *flowGraph) needsView(n *node) bool {
 	for _, source := range reachable(otherTables, inputs...) {
 		writers = append(writers, g.sourcesFeeding(source)...)
 	}
-	// A source before n that waits for results of n takes turns with or without this view. If another
-	// view or a detour ends that, it no longer waits for the table through those results.
+	// A source before n that waits for results of n takes turns with or without this view. If
+	// another view or a detour ends that, it no longer waits for the table through those results.
 	results := g.downstream(n)
 	dependencies := func(source *node) []*node {
 		isBeforeN := slices.Contains(g.downstream(source), n)

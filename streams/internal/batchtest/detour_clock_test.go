@@ -150,7 +150,7 @@ func TestDelayedRecordPrecedesItsCopies(t *testing.T) {
 		s := in.stream()
 		in.addDisorderedInput(120)
 		if seed%2 == 0 {
-			s = timeoutsOf(s, "timeouts")
+			s = mergeBoth(timeoutsOf(s, "timeouts"), s)
 		} else {
 			s = leftJoinWithin(s, filterStream(s, isDeletion), 20)
 		}
@@ -159,7 +159,8 @@ func TestDelayedRecordPrecedesItsCopies(t *testing.T) {
 			return store.Open(c).Put(r.Value, true)
 		}, streams.WithStores(store), streams.SkipKeyCheck())
 		copies := 0
-		early := processWith(s.Repartition(), func(c *valueContext, r valueRecord) error {
+		some := s.Filter(func(_ string, v int64) bool { return v%2 == 0 }) // so that a copy can overtake
+		early := processWith(some.Repartition(), func(c *valueContext, r valueRecord) error {
 			copies++
 			_, hasOriginal, err := store.Open(c).Get(r.Value)
 			if !hasOriginal {
@@ -176,7 +177,8 @@ func TestDelayedRecordPrecedesItsCopies(t *testing.T) {
 	}
 }
 
-// Behind a detour, the record of a wall-clock timer still reads by the watermark, and not by an outlier.
+// Behind a detour, the record of a wall-clock timer still reads by the watermark, and not by an
+// outlier.
 func TestDetourKeepsReadTimeOfWallClockTimer(t *testing.T) {
 	t.Parallel()
 	b := streams.NewBuilder()

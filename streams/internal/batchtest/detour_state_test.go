@@ -24,6 +24,11 @@ func tablesBehindState() map[string]func(loopInput, *generatedStream) generatedT
 			sums := s.GroupByKey().Reduce(sum, streams.TimeToLive(in.duration(ttl)))
 			return in.regroup(generatedTable{Table: sums, updates: batchExpiringFold(s.want, sum, ttl)})
 		},
+		// A tombstone has an earlier timestamp than the record in whose step it is emitted.
+		"groups of sums of expiring updates": func(in loopInput, s *generatedStream) generatedTable {
+			s = derive(in.expiringUpdates(s).Repartition(), s.want, "repartition", s)
+			return in.regroup(generatedTable{Table: s.GroupByKey().Reduce(sum), updates: batchFold(s.want, sum)})
+		},
 		"deduplicated sums": func(in loopInput, s *generatedStream) generatedTable {
 			idOf := func(_ string, v int64) int64 { return v }
 			twice := s.Merge(s.Peek(func(string, int64) {}))
@@ -74,8 +79,8 @@ func loopsThroughState() map[string]func(loopInput) *generatedStream {
 	return all
 }
 
-// previousValues replaces each value with the previous one of its key. The result thus has the content
-// of one record, and the timestamp of another.
+// previousValues replaces each value with the previous one of its key. The result thus has the
+// content of one record, and the timestamp of another.
 func previousValues(s valueStream, storeName string) valueStream {
 	store := streams.NewKeyValueStore(storeName, serde.String, serde.Int64)
 	return processWith(s, func(c *valueContext, r valueRecord) error {

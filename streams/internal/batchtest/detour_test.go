@@ -260,8 +260,8 @@ func TestSecondLookupInSuppressedTable(t *testing.T) {
 	}
 }
 
-// If the clock of a processor that runs ahead of a detour waited for it, the processor would get its
-// records long before the timers that precede them.
+// If the clock of a processor that runs ahead of a detour waited for it, the processor would get
+// its records long before the timers that precede them.
 func TestDetourDoesNotDelayTimers(t *testing.T) {
 	t.Parallel()
 	ticks := func(keys serde.Serde[string]) (calls []string) {

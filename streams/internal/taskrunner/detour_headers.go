@@ -109,8 +109,8 @@ func (t *Task) inputTime(d *detour, r *record.Record) moldau.Timestamp {
 	if in := t.inputAmong(d.flow.Feeders); in != nil {
 		return in.Time
 	}
-	// A cache or a clock emits r, after the feeders' last record. Other partitions may have moved the
-	// watermark since. The timestamp of a wall-clock timer may be far ahead of both.
+	// A cache or a clock emits r, after the feeders' last record. Other partitions may have moved
+	// the watermark since. The timestamp of a wall-clock timer may be far ahead of both.
 	watermark := maxTimestamp
 	for _, p := range t.inputs {
 		if slices.Contains(d.flow.Feeders, p.source.Flow) {

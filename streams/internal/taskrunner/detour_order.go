@@ -43,8 +43,8 @@ type detour struct {
 	flow *Flow
 	id   uint32 // identifies the detour in the headers of copies
 	lane *Input // has the records that this task has written; nil if another task reads them
-	// feederTime is the merge time of the feeders' last record. It is in the offset metadata, because
-	// a clock may emit records before the task's next owner has processed any.
+	// feederTime is the merge time of the feeders' last record. It is in the offset metadata,
+	// because a clock may emit records before the task's next owner has processed any.
 	feederTime    *moldau.Timestamp
 	lastWriteStep step // no later step has written to the detour
 	isBypassed    bool
@@ -161,7 +161,8 @@ func (t *Task) blockingDetour(in *Input) *detour {
 	}
 	for _, d := range in.copiedDetours {
 		cause, isCopy := findCause(in.causes, d.id, t.ID.Partition)
-		// Without a cause, the reader of a view waits only until the task knows the state of the detour.
+		// Without a cause, the reader of a view waits only until the task knows the state of the
+		// detour.
 		mayWait := isCopy || len(d.flow.Views) > 0
 		if !mayWait || t.hasPassed(d, cause) {
 			continue

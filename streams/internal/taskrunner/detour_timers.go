@@ -114,7 +114,8 @@ func (t *Task) isBetweenResults(c *ProcessorClock) bool {
 	return slices.ContainsFunc(c.detours, t.awaitsFurtherResults)
 }
 
-// postponeWallClock is called when a wall-clock timer of node is due. It reports whether that must wait.
+// postponeWallClock is called when a wall-clock timer of node is due. It reports whether that must
+// wait.
 func (t *Task) postponeWallClock(node string) bool {
 	if _, isProcessor := t.sub.ProcessorClocks[node]; !isProcessor {
 		return false

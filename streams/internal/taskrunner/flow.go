@@ -72,8 +72,8 @@ type Flow struct {
 	// repartition topics, as a copy. Copies has those sources. A copy must not overtake its
 	// original in the detour, or a stream could find its own update in a table.
 	Copies []*Flow
-	// Views is set for a detour. It names the stores of the views through which the Copies read tables
-	// that the Feeders update. The markers of those views are among the Copies.
+	// Views is set for a detour. It names the stores of the views through which the Copies read
+	// tables that the Feeders update. The markers of those views are among the Copies.
 	Views []string
 	// CopyOf has the detours for which this repartition topic is one of the Copies, or leads to one.
 	CopyOf []*Flow

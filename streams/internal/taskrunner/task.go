@@ -51,7 +51,7 @@ type Task struct {
 	// task that has detours numbers its steps, which are its records and commits; see
 	// detour_order.go.
 	detours     []*detour
-	stepCounter *step          // the latest step that has begun; it is committed in metadata, and is nil without detours
+	stepCounter *step          // the latest step that has begun; it is committed, and is nil without detours
 	stateCauses []*stateCauses // for each topic to which the task writes copies from its state
 
 	// The state. A commit makes the stores, the metadata and the input positions durable together.
