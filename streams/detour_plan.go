@@ -168,23 +168,34 @@ func whyInvalidTopic(topic string) string {
 	return ""
 }
 
-// omitUselessDetours returns detours of which none can be omitted without more sources taking turns. It
-// tries to omit them in the given order.
+// omitUselessDetours returns detours of which none can be omitted without more sources taking
+// turns. It tries to omit them in the given order.
 func (b *Builder) omitUselessDetours(detours []*detour) []*detour {
-	useful := detours
-	for hasOmitted := len(useful) > 0; hasOmitted; {
-		hasOmitted = false
-		fewest := b.countSourcesTakingTurns(useful)
-		for _, d := range slices.Clone(useful) {
-			others := slices.DeleteFunc(slices.Clone(useful), func(other *detour) bool { return other == d })
-			if count := b.countSourcesTakingTurns(others); count <= fewest {
-				useful = others
-				fewest = count
-				hasOmitted = true
-			}
+	for len(detours) > 0 {
+		useful := b.omitUselessGroups(detours, withSeparateTopics(detours))
+		if len(useful) == len(detours) {
+			// Detours may be needed only for each other, as on both sides of a self-join.
+			useful = b.omitUselessGroups(detours, b.withSharedTopics(detours))
+		}
+		if len(useful) == len(detours) {
+			break
+		}
+		detours = useful
+	}
+	return detours
+}
+
+// omitUselessGroups tries once to omit each of the groups from detours.
+func (b *Builder) omitUselessGroups(detours []*detour, groups []detourGroup) []*detour {
+	fewest := b.countSourcesTakingTurns(detours)
+	for _, group := range groups {
+		others := slices.DeleteFunc(slices.Clone(detours), func(d *detour) bool { return slices.Contains(group, d) })
+		if count := b.countSourcesTakingTurns(others); count <= fewest {
+			detours = others
+			fewest = count
 		}
 	}
-	return useful
+	return detours
 }
 
 // separatesUpdatesFromLookup reports whether d lies between a table that changes by its clock and a lookup

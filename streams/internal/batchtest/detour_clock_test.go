@@ -219,3 +219,29 @@ func TestDetourKeepsReadTimeOfWallClockTimer(t *testing.T) {
 		t.Errorf("the plan has %d detours, and the timers find %q", countDetours(plan), found)
 	}
 }
+
+// A record fires the timer of its key early, while an outlier blocks the detour.
+func TestEarlyTimerPrecedesItsCopy(t *testing.T) {
+	t.Parallel()
+	b := streams.NewBuilder()
+	in := textSource(b, "in")
+	reminders := remind(in, "reminders")
+	originals := streams.MapValues(reminders, func(string) string { return "original" })
+	copies := streams.MapValues(reminders, func(string) string { return "copy" }).Repartition()
+	outliers := in.Filter(func(key, _ string) bool { return key == "outlier" })
+	var got []string
+	textProcessor{process: func(_ *textContext, r textRecord) error {
+		got = append(got, r.Value)
+		return nil
+	}}.addTo(outliers.Merge(originals).Merge(copies))
+	plan := build(t, b).Plan()
+	r := newTextRun(t, 2) // the empty partition holds the watermark
+	r.start(1, plan, textConfig())
+	r.put("in", 0, minute(1), "a")
+	r.put("in", 0, minute(1000), "outlier")
+	r.put("in", 0, minute(70), "a")
+	r.settle()
+	if want := []string{"outlier", "original", "copy"}; !slices.Equal(got, want) || takesTurns(plan) {
+		t.Errorf("got %q, want %q; the plan takes turns: %v", got, want, takesTurns(plan))
+	}
+}

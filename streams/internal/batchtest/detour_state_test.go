@@ -26,7 +26,7 @@ func tablesBehindState() map[string]func(loopInput, *generatedStream) generatedT
 		},
 		// A tombstone has an earlier timestamp than the record in whose step it is emitted.
 		"groups of sums of expiring updates": func(in loopInput, s *generatedStream) generatedTable {
-			s = derive(in.expiringUpdates(s).Repartition(), s.want, "repartition", s)
+			s = in.repartitionByNewKey(in.expiringUpdates(s))
 			return in.regroup(generatedTable{Table: s.GroupByKey().Reduce(sum), updates: batchFold(s.want, sum)})
 		},
 		"deduplicated sums": func(in loopInput, s *generatedStream) generatedTable {

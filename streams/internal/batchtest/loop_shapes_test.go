@@ -236,6 +236,9 @@ func TestLoopShapes(t *testing.T) {
 			if takesTurns(plan) != hasCause || !strings.Contains(cause, shape.cause) {
 				t.Errorf("the plan takes turns: %v, want the cause %q", takesTurns(plan), shape.cause)
 			}
+			if detours := countDetours(plan); detours > 1 {
+				t.Errorf("the plan has %d detours, but one is enough", detours)
+			}
 			if !hasCause {
 				r.expectFewCommits(60)
 			} else if testing.Verbose() { // only to log the number
