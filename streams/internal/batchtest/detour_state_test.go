@@ -24,7 +24,6 @@ func tablesBehindState() map[string]func(loopInput, *generatedStream) generatedT
 			sums := s.GroupByKey().Reduce(sum, streams.TimeToLive(in.duration(ttl)))
 			return in.regroup(generatedTable{Table: sums, updates: batchExpiringFold(s.want, sum, ttl)})
 		},
-		// A tombstone has an earlier timestamp than the record in whose step it is emitted.
 		"groups of sums of expiring updates": func(in loopInput, s *generatedStream) generatedTable {
 			s = in.repartitionByNewKey(in.expiringUpdates(s))
 			return in.regroup(generatedTable{Table: s.GroupByKey().Reduce(sum), updates: batchFold(s.want, sum)})
@@ -75,6 +74,15 @@ func loopsThroughState() map[string]func(loopInput) *generatedStream {
 			s := in.stream(2, 3, 4, 5)
 			return lookUp(withParity(s, 1), table(in, withParity(s, 0)))
 		}
+	}
+	// Unmatched records are older than the step that emits them. They must not delay the others.
+	all["own groups of sums next to delayed records"] = func(in loopInput) *generatedStream {
+		s := in.stream(1, 2, 3, 4, 5, 6, 7, 8, 9)
+		readers := withParity(s, 1)
+		unmatched := leftJoinWithin(readers, filterStream(s, isDeletion), 30)
+		updates := withParity(in.repartitionByNewKey(mergeBoth(withParity(s, 0), unmatched)), 0)
+		sums := generatedTable{Table: updates.GroupByKey().Reduce(sum), updates: batchFold(updates.want, sum)}
+		return lookUp(readers, in.regroup(sums))
 	}
 	return all
 }
