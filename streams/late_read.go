@@ -71,6 +71,9 @@ func (l *lateReads) countUpdateOutOfOrder(table string) {
 	}
 }
 
+// exemptUpdate keeps the updates that result from the current record from being counted.
+func (l *lateReads) exemptUpdate() { l.markLate(moldau.NoTimestamp) }
+
 // markLate notes that the current record is late for a read at readTime, or for an update if that is
 // NoTimestamp. It reports whether to count the record.
 func (l *lateReads) markLate(readTime moldau.Timestamp) bool {
@@ -164,8 +167,7 @@ func recordDeletedExpiry(task *taskrunner.Task, store *storeSpec, expiry Opt[mol
 	if expiry.ok {
 		highest := highestDeletedExpiry(task, store)
 		*highest = max(*highest, expiry.value)
-		// Lookups ignore an expired row by themselves, so this update must not be counted.
-		taskLateReads(task).markLate(moldau.NoTimestamp)
+		taskLateReads(task).exemptUpdate() // lookups ignore an expired row by themselves
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 //
 // The cache entry of a key has the times of its update and its lookups. The fields below are upper
 // bounds for what no entry tells, so the check may count too many records, but not too few. They do
-// not pass the wall clock, or one timestamp from the future would make all records late.
+// not pass the wall clock, so a timestamp from the future inflates the count only in a backlog.
 type lookupOrder struct {
 	late  *lateReads
 	table string // the operator for which late updates are counted
@@ -25,8 +25,9 @@ type lookupOrder struct {
 	highestUpdate   *moldau.Timestamp
 	highestDeletion *moldau.Timestamp // the cache does not keep deleted rows
 
-	evictedLookup moldau.Timestamp // the highest one of a key that is no longer cached
-	highestScan   moldau.Timestamp // the highest lookup that may have read any key
+	restoredLookup moldau.Timestamp // the highest one before the task was opened
+	evictedLookup  moldau.Timestamp // the highest one of a key that is no longer cached
+	highestScan    moldau.Timestamp // the highest lookup that may have read any key
 }
 
 // lookupOrderKey is the key under which a task holds the lookupOrder of a store.
@@ -45,6 +46,7 @@ func taskLookupOrder(task *taskrunner.Task, s *storeSpec) *lookupOrder {
 			highestUpdate:   task.OptionalTime(s.name + "/update"),
 			highestDeletion: task.OptionalTime(s.name + "/deletion"),
 		}
+		o.restoredLookup = *o.highestLookup
 		o.evictedLookup = *o.highestLookup
 		return o
 	})
@@ -101,11 +103,11 @@ func (c *entryCache[K, V]) checkUpdateOrder(entry *cacheEntry[K, V], ts moldau.T
 	if c.order == nil {
 		return
 	}
-	if c.stragglers.hasCurrentRecord(c.order.late.task) { // the index has checked the lookups by key
-		c.order.checkUpdate(ts, moldau.NoTimestamp)
-		return
+	lookedUpAt := entry.lookedUpAt
+	if c.stragglers != nil && c.stragglers.hasShownCurrentRecord(lookedUpAt) {
+		lookedUpAt = moldau.NoTimestamp
 	}
-	c.order.checkUpdate(ts, entry.lookedUpAt)
+	c.order.checkUpdate(ts, lookedUpAt)
 }
 
 // tableOrder has the lookupOrder of each store of a table.
@@ -180,4 +182,41 @@ func (w *tableWriter[K, V]) aggregateTime(row *cacheEntry[K, V], ts moldau.Times
 		taskLateReads(w.task).countUpdateOutOfOrder(w.node.name)
 	}
 	return row.time
+}
+
+// joinOrder checks the order of the two sides of a table join whose results are stored and looked
+// up. A change that follows a later one of the other side has no result with its own timestamp, so
+// that store cannot tell that lookups have missed it. A nil joinOrder checks nothing.
+type joinOrder struct{ lookupOrder }
+
+// openJoinOrder returns the joinOrder of the node that emits the results. It is nil unless the node
+// side, which precedes that, feedsLookedUpStore.
+func openJoinOrder(task *taskrunner.Task, join, side *node) *joinOrder {
+	if !side.feedsLookedUpStore {
+		return nil
+	}
+	return &joinOrder{lookupOrder{
+		late:            taskLateReads(task),
+		table:           join.name,
+		highestDeletion: task.OptionalTime(join.name + "/join"),
+	}}
+}
+
+func (j *joinOrder) recordChange(ts moldau.Timestamp, hasRow bool) {
+	if j != nil && !hasRow {
+		j.raise(j.highestDeletion, ts)
+	}
+}
+
+// checkChange checks a change at ts, given the other side's row.
+func (j *joinOrder) checkChange(ts moldau.Timestamp, hasOther bool, otherTime moldau.Timestamp) {
+	if j == nil {
+		return
+	}
+	if !hasOther {
+		otherTime = *j.highestDeletion
+	}
+	if ts < otherTime {
+		j.late.countUpdateOutOfOrder(j.table)
+	}
 }

@@ -51,20 +51,33 @@ func (g *flowGraph) describePreviews() {
 			continue
 		}
 		flow := g.flows[source]
-		flow.PreviewedFor = g.sourceFlows(ancestorsInTask(readers...))
 		tables := filterNodes(inTask, g.hasLookedUpStore)
+		hasOneTopic := source.sourceSettings.pattern == nil
+		suppliesRows := len(tables) == 1 && tables[0].storesRecordsOf(source)
 		readsCurrentRows := func(n *node) bool { return !n.readsVersionedTable }
-		hasSeveralTopics := source.sourceSettings.pattern != nil
 		switch {
-		case !slices.ContainsFunc(readers, readsCurrentRows):
-			flow.Stragglers = taskrunner.RunAheadToStragglers
-		case len(tables) == 1 && tables[0].storesRecordsOf(source) && !hasSeveralTopics:
+		case hasOneTopic && suppliesRows:
 			flow.Stragglers = taskrunner.IndexStragglers
 			tables[0].indexesStragglers = true
-		default:
+		case slices.ContainsFunc(inTask, g.mergesSourcesInOrder): // running ahead would change that order
+			continue
+		case slices.ContainsFunc(readers, readsCurrentRows):
 			flow.Stragglers = taskrunner.RunAheadToMany
+		default:
+			flow.Stragglers = taskrunner.RunAheadToStragglers
 		}
+		flow.PreviewedFor = g.sourceFlows(ancestorsInTask(readers...))
 	}
+}
+
+// mergesSourcesInOrder reports whether n needs the records of several sources in timestamp order.
+func (g *flowGraph) mergesSourcesInOrder(n *node) bool {
+	sharesStore := func(other *node) bool { return other.isUserProcessor && g.competeForStore(n, other) }
+	meeting := []*node{n}
+	if n.isUserProcessor {
+		meeting = append(meeting, filterNodes(g.nodes, sharesStore)...)
+	}
+	return g.dependsOnOrder(n) && len(upstreamSourcesInTask(meeting...)) > 1
 }
 
 // storesRecordsOf reports whether each record of source replaces a row of the table n.

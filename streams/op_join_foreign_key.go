@@ -228,6 +228,7 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addResponders(
 				values:        j.responseValues(t),
 				next:          sent.open(t),
 				sendsRowTimes: j.rightTimes != nil,
+				order:         openJoinOrder(t, lookup, n),
 				deletions:     j.openRightDeletions(t),
 			}
 		}

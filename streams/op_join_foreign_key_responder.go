@@ -21,6 +21,7 @@ type responder[F, R any] struct {
 	// live, and a stream or a processor looks up the join's result. Only such a lookup depends on
 	// what a row was at a given time.
 	deletions     *rowDeletions
+	order         *joinOrder
 	next          func(*Record[[]byte, subscriptionResponse])
 	out           Record[[]byte, subscriptionResponse]
 	prefix, value []byte // scratch
@@ -47,6 +48,9 @@ func (res *responder[F, R]) subscribe(r *Record[F, subscription]) (err error) {
 			return err
 		}
 		res.countIfRowMayBeDeleted(r, row, rowTime) // as a late record, in the metrics
+		if r.Value.instruction != unsubscribeAndRespond {
+			res.order.checkChange(ts, row.ok, rowTime)
+		}
 		if row.ok {
 			ts = max(ts, rowTime)
 		} else if r.Value.instruction == subscribeIfPresent {
@@ -88,6 +92,7 @@ func (res *responder[F, R]) notifySubscribers(r *Record[F, Change[R]]) (err erro
 	if err := res.prepareResponse(r.Value.New, r.Timestamp, r.Headers); err != nil {
 		return err
 	}
+	res.order.recordChange(r.Timestamp, r.Value.New.ok)
 	res.out.Timestamp = r.Timestamp
 	return res.subscriptions.each(res.prefix, res.respond)
 }

@@ -189,6 +189,7 @@ func addTableJoinSide[K, V, W, O any](
 		// delete both rows.
 		mayHaveMatched := sharedUpstream || otherSide.mayLackEmittedRows(t)
 		rows := otherSide.openReader(t)
+		order := openJoinOrder(t, merge, n)
 		next := openOutput(t)
 		out := new(Record[K, Change[O]])
 		return func(r *Record[K, Change[V]]) {
@@ -198,10 +199,8 @@ func addTableJoinSide[K, V, W, O any](
 				t.Fail(name, err)
 				return
 			}
-			// The result gets the later timestamp, which does not show that lookups may have missed r.
-			if n.feedsLookedUpStore && other.ok && r.Timestamp < otherTime {
-				taskLateReads(t).countUpdateOutOfOrder(name)
-			}
+			order.checkChange(r.Timestamp, other.ok, otherTime)
+			order.recordChange(r.Timestamp, r.Value.New.ok)
 			switch {
 			case other.ok: // the other side has the key, so every change counts
 			case r.Value.New.ok:

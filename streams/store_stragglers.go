@@ -19,6 +19,10 @@ type stragglerIndex[K, V any] struct {
 	// would find it. The offsets and the timestamps of each list thus ascend.
 	byKey map[string][]*straggler[V]
 	bytes int
+	// lastOffset is the highest offset that was added, and is committed. restoredOffset is its value
+	// from before the task was opened.
+	lastOffset     *moldau.Timestamp
+	restoredOffset moldau.Offset
 }
 
 type straggler[V any] struct {
@@ -42,6 +46,8 @@ func taskStragglerIndex[K, V any](task *taskrunner.Task, source *node) *straggle
 func (c *entryCache[K, V]) enableStragglers(task *taskrunner.Task, source *node) {
 	c.stragglers = taskStragglerIndex[K, V](task, source)
 	c.stragglers.table = c
+	c.stragglers.lastOffset = task.OptionalTime(source.topic + "/stragglers")
+	c.stragglers.restoredOffset = moldau.Offset(*c.stragglers.lastOffset)
 }
 
 // add adds r, which was decoded from raw. It counts as late if a lookup has already missed it.
@@ -54,7 +60,8 @@ func (s *stragglerIndex[K, V]) add(r *Record[K, V], raw *record.Record) (err err
 	if slot, ok := c.slotOf(c.key); ok {
 		lookedUpAt = c.slots[slot].lookedUpAt
 	}
-	if r.Timestamp < lookedUpAt {
+	*s.lastOffset = max(*s.lastOffset, moldau.Timestamp(raw.Offset))
+	if r.Timestamp < lookedUpAt && !s.wasShownByPreviousOwner(raw.Offset, lookedUpAt) {
 		c.order.late.countUpdateOutOfOrder(c.order.table)
 	}
 	added := &straggler[V]{
@@ -93,9 +100,19 @@ func (s *stragglerIndex[K, V]) find(rawKey string, ts moldau.Timestamp) *straggl
 	return visible[len(visible)-1]
 }
 
-// hasCurrentRecord reports whether the update that the table is processing is in the index.
-func (s *stragglerIndex[K, V]) hasCurrentRecord(task *taskrunner.Task) bool {
-	return !s.isEmpty() && task.In != nil && task.In.Offset == s.byOffset[0].offset
+// hasShownCurrentRecord reports whether the update that the table is processing has been in an index,
+// which has checked it against the lookups of its key. The last of those was at lookedUpAt.
+func (s *stragglerIndex[K, V]) hasShownCurrentRecord(lookedUpAt moldau.Timestamp) bool {
+	in := s.table.order.late.task.In
+	if in == nil {
+		return false
+	}
+	isIndexed := !s.isEmpty() && in.Offset == s.byOffset[0].offset
+	return isIndexed || s.wasShownByPreviousOwner(in.Offset, lookedUpAt)
+}
+
+func (s *stragglerIndex[K, V]) wasShownByPreviousOwner(offset moldau.Offset, lookedUpAt moldau.Timestamp) bool {
+	return offset <= s.restoredOffset && lookedUpAt <= s.table.order.restoredLookup
 }
 
 // removeBefore removes the updates below an offset.

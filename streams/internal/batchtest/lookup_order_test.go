@@ -145,6 +145,7 @@ func TestLookupsFindStragglersInABacklog(t *testing.T) {
 			r.sendBatches("in", 1+r.IntN(30), updates...)
 			r.sendBatches("other", 1+r.IntN(30), lookups...)
 			shape.start(r, 0)
+			r.instances[0].config.CommitInterval = 0
 			for range 5 * (seed % 2) {
 				r.instances[0].crash(1 + r.Int32N(60))
 				r.instances[0].restart()
@@ -153,9 +154,7 @@ func TestLookupsFindStragglersInABacklog(t *testing.T) {
 			if wrong := shape.countWrong(r, lookups, updates); wrong > 0 {
 				t.Errorf("%s, seed %d: %d lookups are wrong", name, seed, wrong)
 			}
-			if seed%2 == 0 {
-				r.expectLate(0)
-			}
+			r.expectLate(0)
 		}
 	}
 }
@@ -291,4 +290,59 @@ func TestJoinWithGraceFindsVersionsForALaggingStream(t *testing.T) {
 		t.Errorf("joined %d of 22 records", joined)
 	}
 	r.expectLate(0)
+}
+
+// The left row arrives after a lookup has missed it, and after a later change of the right row.
+func TestLaggingSideOfALookedUpJoinIsCounted(t *testing.T) {
+	t.Parallel()
+	sameKey := func(key string, _ int64) (string, bool) { return key, true }
+	for name, join := range map[string]func(left, right valueTable) valueTable{
+		"stored join": func(left, right valueTable) valueTable {
+			return streams.JoinTables(left, right, pair, streams.Materialized("joined"))
+		},
+		"foreign key": func(left, right valueTable) valueTable {
+			return streams.JoinForeignKey(left, right, sameKey, pair)
+		},
+	} {
+		for change, hash := range map[string]uint32{"update": 1, "deletion": 0} {
+			t.Run(name+"/"+change, func(t *testing.T) {
+				r := newTextRun(t, 1)
+				r.createTopic("right", 1)
+				b := streams.NewBuilder()
+				left := streams.TableSource(b, "in", serde.String, serde.Int64)
+				right := streams.TableSource(b, "right", serde.String, serde.Int64)
+				enrich(streams.Source(b, "other", serde.String, serde.Int64), join(left, right)).To("out")
+				r.start(1, build(t, b).Plan(), textConfig())
+				r.sendBatches("right", 1, event{"a", newValue(10, 1)}, event{"a", newValue(100, hash)})
+				r.sendBatches("other", 1, event{"a", newValue(51, 1)})
+				r.settle()
+				r.expectLate(0)
+				r.sendBatches("in", 1, event{"a", newValue(40, 1)})
+				r.settle()
+				r.expectLate(1)
+			})
+		}
+	}
+}
+
+// An application has written the first record, and ordinary producers the rest, with small inversions.
+func TestFormerWriterDoesNotMakeATableRunAhead(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	r.createTopic("origin", 1)
+	r.sendBatches("origin", 1, event{"first", newValue(998, 1)})
+	r.startApplication("writer", 1, copyPlan(t, "origin", "in")).runBounded(false /* keepOpen */)
+	lookups := orderedEvents(r.Rand, 400, 991)
+	updates := orderedEvents(r.Rand, 400, 1000)
+	for i := 1; i < len(updates); i += 8 {
+		updates[i-1], updates[i] = updates[i], updates[i-1]
+	}
+	r.sendBatches("in", 4, updates...)
+	r.sendBatches("other", 4, lookups...)
+	shape := lookupShapes()["table"]
+	shape.start(r, 4000)
+	r.settle()
+	if wrong := shape.countWrong(r, lookups, updates); wrong > 0 {
+		t.Errorf("%d lookups are wrong", wrong)
+	}
 }

@@ -18,6 +18,9 @@ func (in *Input) InheritTime() moldau.Timestamp {
 func (in *Input) ExtractTime(extract func(partitionTime moldau.Timestamp) moldau.Timestamp) moldau.Timestamp {
 	partitionTime := max(0, in.time)
 	at := extract(partitionTime)
+	if in.isPreviewed {
+		return at
+	}
 	var confirmed moldau.Timestamp
 	if ordinary := in.clock.findProducer(ordinaryProducers); ordinary != nil {
 		confirmed = max(0, ordinary.confirmed)

@@ -67,13 +67,14 @@ type Input struct {
 	*inputPartition
 	lane
 	detourHeaders
-	handler   SourceHandler
-	cursor    record.Cursor
-	raw       record.Record
-	key       mergeKey      // of the next record
-	ready     bool          // the next record is decoded
-	next      moldau.Offset // earlier records are processed, and are skipped if they are read again
-	suspended bool          // this is a copy that an asynchronous operator holds
+	handler     SourceHandler
+	cursor      record.Cursor
+	raw         record.Record
+	key         mergeKey      // of the next record
+	ready       bool          // the next record is decoded
+	next        moldau.Offset // earlier records are processed, and are skipped if they are read again
+	suspended   bool          // this is a copy that an asynchronous operator holds
+	isPreviewed bool          // this is the reader of a preview, which moves no watermark
 	// ownTime is the time that the next record vouches for. It is Time unless that is derived from the
 	// partition time, and NoTimestamp if the record has no time of its own.
 	ownTime moldau.Timestamp

@@ -27,7 +27,7 @@ type merge struct {
 	// A detour is a topic through which a task sends records to itself. held has the inputs whose
 	// next record must not overtake one that is still in a detour; see detour_order.go.
 	held    []*Input
-	awaited *Input // the empty input for which the oldest record waits, or nil
+	awaited *Input // the empty or previewed input for which the oldest record waits, or nil
 }
 
 // mergeKey is a position in the merge order.

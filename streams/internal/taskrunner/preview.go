@@ -56,9 +56,10 @@ type preview struct {
 	isCurrent       bool // there is nothing more to preview for now
 	isFull          bool // it has stopped at its memory limit, and not at the end of the partition
 
-	highest moldau.Timestamp // among the previewed records
+	// latest has the unprocessed records that are later than all that follow, so their times descend.
+	latest []previewedRecord
 	// earliest has the stragglers that are older than all later ones, so their times ascend.
-	earliest []straggler
+	earliest []previewedRecord
 	// writerWatermark is from the last header of an application that writes the partition.
 	writerWatermark moldau.Timestamp
 	hasWriter       bool
@@ -67,12 +68,12 @@ type preview struct {
 	retryAt moldau.Offset
 }
 
-type straggler struct {
+type previewedRecord struct {
 	offset moldau.Offset
 	time   moldau.Timestamp
 }
 
-const stragglerBytes = 16
+const previewedRecordBytes = 16
 
 // openPreviews gives a preview to the partitions of the tables that the task looks up.
 func (t *Task) openPreviews() {
@@ -86,6 +87,7 @@ func (t *Task) openPreviews() {
 			reader: Input{
 				Topic:          p.queue.Topic,
 				Partition:      p.queue.Partition,
+				isPreviewed:    true,
 				inputPartition: &inputPartition{queue: p.queue},
 			},
 			retryAt: -1,
@@ -149,9 +151,9 @@ func (pv *preview) runsAheadToStragglers() bool {
 	if policy != RunAheadToMany {
 		return policy == RunAheadToStragglers
 	}
-	hidden := sort.Search(len(pv.earliest), func(i int) bool { return pv.earliest[i].time >= pv.table.Time })
+	uncovered := sort.Search(len(pv.earliest), func(i int) bool { return pv.earliest[i].time >= pv.table.Time })
 	early := int(pv.earliest[0].offset - pv.table.Offset)
-	return pv.hasWriter || early <= hidden
+	return pv.hasWriter || early <= uncovered
 }
 
 // extendPreview previews the fetched records, up to the memory limit. Unless it sets pv.isCurrent,
@@ -169,8 +171,9 @@ func (t *Task) extendPreview(pv *preview) error {
 	}
 	limit := t.worker.instance.perBufferedPartition()
 	for range maxFillSteps {
-		room := limit - pv.handler.StragglerBytes() - len(pv.earliest)*stragglerBytes
-		b, hasMore := pv.table.queue.peek(pv.batches, pv.table.run.end, room)
+		room := limit - pv.bytes()
+		pv.table.queue.reserve(room)
+		b, hasMore := pv.table.queue.peek(pv.batches, pv.table.run.end)
 		hasMore = hasMore && !pv.isPaused()
 		// The last quarter is for the batches that are fetched while the task processes others.
 		pv.isFull = hasMore && pv.batchBytes >= room-limit/4
@@ -179,6 +182,7 @@ func (t *Task) extendPreview(pv *preview) error {
 			return nil
 		}
 		pv.batches++
+		pv.reader.clock.batchStart = b.BaseOffset()
 		pv.batchBytes += len(b)
 		t.worker.progressed = true
 		if err := pv.reader.cursor.Open(&pv.table.codecs, b); err != nil {
@@ -196,7 +200,7 @@ func (pv *preview) isPaused() bool { return pv.table.position <= pv.retryAt }
 // startAtNextRecord begins the preview anew, because the task has processed all that it covered.
 func (pv *preview) startAtNextRecord() {
 	pv.coversOpenBatch = true
-	pv.highest = pv.table.Time
+	pv.latest = append(pv.latest[:0], previewedRecord{offset: pv.table.Offset, time: pv.table.Time})
 	pv.reader.time = max(pv.table.time, pv.table.Time)
 	pv.reader.recent = [2]moldau.Timestamp{pv.table.Time, pv.table.Time}
 	writer := pv.table.clock.current
@@ -235,8 +239,10 @@ func (pv *preview) previewRecord() (err error) {
 	}
 	in.ownTime = min(in.ownTime, in.Time)
 	in.observe()
-	if in.Time >= pv.highest {
-		pv.highest = in.Time
+	previewed := previewedRecord{offset: in.Offset, time: in.Time}
+	later := sort.Search(len(pv.latest), func(i int) bool { return pv.latest[i].time <= in.Time })
+	pv.latest = append(pv.latest[:later], previewed)
+	if later == 0 {
 		return nil
 	}
 	policy := pv.table.source.Flow.Stragglers
@@ -244,7 +250,7 @@ func (pv *preview) previewRecord() (err error) {
 	wasLate := pv.hasWriter && in.Time < pv.writerWatermark
 	if !wasLate || policy == RunAheadToStragglers {
 		older := sort.Search(len(pv.earliest), func(i int) bool { return pv.earliest[i].time > in.Time })
-		pv.earliest = append(pv.earliest[:older], straggler{offset: in.Offset, time: in.Time})
+		pv.earliest = append(pv.earliest[:older], previewed)
 	}
 	if policy != IndexStragglers {
 		return nil
@@ -255,6 +261,9 @@ func (pv *preview) previewRecord() (err error) {
 func (pv *preview) readWatermarkHeader() {
 	header, ok := pv.reader.cutWatermarkHeader()
 	if !ok {
+		if pv.reader.Offset == pv.reader.clock.batchStart { // an ordinary producer has written the batch
+			pv.hasWriter = false
+		}
 		return
 	}
 	sink, isSink := parseUpstreamSink(header.writer)
@@ -275,8 +284,19 @@ func (pv *preview) takeBatch(b record.Batch) {
 
 // removeProcessed forgets the stragglers that the task has processed or skipped.
 func (pv *preview) removeProcessed() {
-	for len(pv.earliest) > 0 && pv.earliest[0].offset < pv.table.position {
-		pv.earliest = pv.earliest[1:]
-	}
+	pv.earliest = recordsFrom(pv.earliest, pv.table.position)
+	pv.latest = recordsFrom(pv.latest, pv.table.position)
 	pv.handler.RemoveStragglers(pv.table.position)
+}
+
+func recordsFrom(records []previewedRecord, first moldau.Offset) []previewedRecord {
+	for len(records) > 0 && records[0].offset < first {
+		records = records[1:]
+	}
+	return records
+}
+
+// bytes estimates the memory of the preview, without the batches in the queue.
+func (pv *preview) bytes() int {
+	return pv.handler.StragglerBytes() + (len(pv.earliest)+len(pv.latest))*previewedRecordBytes
 }

@@ -199,17 +199,23 @@ func (q *queue) pop() queuedBatch {
 	return b
 }
 
-// peek returns the batch at an index of the queue, or nil. exists is false if the partition has no
-// such batch below the offset end, according to the last fetch. From now on, the fetcher keeps
-// reservedBytes queued.
-func (q *queue) peek(index int, end moldau.Offset, reservedBytes int) (b record.Batch, exists bool) {
+// reserve makes the fetcher keep at least that many bytes queued.
+func (q *queue) reserve(bytes int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	wasSatisfied := q.mu.bytes > q.mu.reserved
-	q.mu.reserved = max(0, reservedBytes)
-	if wasSatisfied && q.mu.bytes <= q.mu.reserved && q.mu.next.Offset < q.mu.end {
+	becomesShort := q.mu.reserved < q.mu.bytes && q.mu.bytes <= bytes
+	hasMore := q.mu.next.Offset < q.mu.end
+	q.mu.reserved = max(0, bytes)
+	if becomesShort && hasMore {
 		q.drained.Notify()
 	}
+}
+
+// peek returns the batch at an index of the queue, or nil. exists is false if the partition has no
+// such batch below the offset end, according to the last fetch.
+func (q *queue) peek(index int, end moldau.Offset) (b record.Batch, exists bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
 	if index >= len(q.mu.batches) {
 		return nil, q.mu.next.Offset < min(q.mu.end, end)
 	}

@@ -52,6 +52,8 @@ func (t *Task) reportWait(processed int) {
 		// their turn. The metric of buffered bytes includes them.
 		if p.split != nil {
 			p.queue.takenBytes.Store(int64(p.split.bytes))
+		} else if p.preview != nil {
+			p.queue.takenBytes.Store(int64(p.preview.bytes()))
 		}
 	}
 	if awaited != nil && waited >= w.logAfter {
