@@ -91,7 +91,8 @@ type Config struct {
 	// MaxTaskIdle is how long a record waits for older ones to be written to the other partitions
 	// of the input topics, like max.task.idle.ms. Set it if a table's producer may lag behind the
 	// stream that is joined with it; windows do not need it. By default, a record waits only for
-	// the older ones that were written before it.
+	// the older ones that were written before it. For a lag without a bound, or for input that is
+	// out of order, use Versioned and Grace instead; see JoinTable.
 	MaxTaskIdle time.Duration
 	// ArrivalOrder processes each record without waiting for older ones, like max.task.idle.ms=-1, so
 	// that the other instances go on processing while one is slow or has failed. Windows and

@@ -6,6 +6,9 @@ import "github.com/moldau/moldau/streams/internal/taskrunner"
 // Records without a matching row are dropped. The lookup sees the table's current state in the
 // task, which processes its input topics in timestamp order. If t is Versioned, the lookup sees the
 // row as of the record's timestamp; see also Grace (ST-74, ST-75).
+//
+// If an input is out of order or its producer lags, a lookup can find another row than in a batch
+// job. The metric late_records_total counts that. Versioned together with Grace prevents it.
 func JoinTable[K, V, T, R any](s Stream[K, V], t Table[K, T], f func(V, T) R, opts ...JoinTableOption) Stream[K, R] {
 	return joinTable(s, t, false /* left */, func(v V, row Opt[T]) Opt[R] {
 		if !row.ok {

@@ -37,10 +37,10 @@ type SessionWindows struct {
 //
 // A window still accepts records for d after its end (ST-46).
 //
-// JoinTable and LeftJoinTable buffer each stream record until the stream's time is d past its
-// timestamp, so that table updates may be out of order by d (KIP-923). They join the records in
-// timestamp order. A record is joined sooner if the table is about to expire its version. The table
-// must be Versioned, with a history retention of at least d (ST-75).
+// JoinTable and LeftJoinTable buffer each stream record until the watermarks of the stream and the
+// table are d past its timestamp, so that table updates may be out of order by d (KIP-923). They
+// join the records in timestamp order. A record is joined sooner if the table is about to expire its
+// version. The table must be Versioned, with a history retention of at least d (ST-75).
 //
 // Deduplicate remembers each record for d longer, so that duplicates may be out of order by d.
 // SortByTime holds each record for d longer.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -345,4 +346,33 @@ func TestFormerWriterDoesNotMakeATableRunAhead(t *testing.T) {
 	if wrong := shape.countWrong(r, lookups, updates); wrong > 0 {
 		t.Errorf("%d lookups are wrong", wrong)
 	}
+}
+
+func TestRestartDoesNotCountTheStragglersThatLookupsHaveFound(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	lookups := orderedEvents(r.Rand, 40, 1001)
+	updates := slices.Insert(orderedEvents(r.Rand, 40, 1000), 0, event{"fast", newValue(outlierLead, 1)})
+	r.sendBatches("in", len(updates), updates...)
+	r.sendBatches("other", 5, lookups...)
+	shape := lookupShapes()["table"]
+	stallOnce := sync.OnceFunc(func() { r.instances[0].stalledTopic = "other" })
+	shape.table = func(s valueStream) valueTable {
+		return streams.MapTable(s.ToTable(), func(row int64) int64 {
+			stallOnce() // the outlier waits for the remaining lookups
+			return row
+		})
+	}
+	shape.start(r, 0)
+	r.settle()
+	if done := len(r.read("out")); done == 0 || done == len(lookups) {
+		t.Fatalf("%d lookups precede the restart", done)
+	}
+	r.instances[0].stalledTopic = ""
+	r.instances[0].restart()
+	r.settle()
+	if wrong := shape.countWrong(r, lookups, updates); wrong > 0 {
+		t.Errorf("%d lookups are wrong", wrong)
+	}
+	r.expectLate(0)
 }
