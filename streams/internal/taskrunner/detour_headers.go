@@ -25,13 +25,19 @@ const (
 	originHeaderKey = "moldau.origin"
 	// stepHeaderKey tells when a record was written to a detour. The value has signed varints: the
 	// number of the step, and the fields timeShift, loweredBy and mergeDelay of detourHeaders. Then
-	// come 1 or 0 for continuesInput, the trigger, the size of Locations.Key, and both parts of
-	// Locations. Missing fields are zero.
+	// come the flags, the size of Locations.Key, and both parts of Locations.
+	// Missing fields are zero.
 	stepHeaderKey = "moldau.step"
 	// causesHeaderKey tells from which steps a copy results. The value has causeBytes for each: the ID
 	// of a detour, the partition number of the task, and the number of the step. An element with the
 	// partition inputTimePartition has the timestamp of the step's input record in place of its number.
 	causesHeaderKey = "moldau.causes"
+)
+
+// The flags of stepHeaderKey have continuesInput in the lowest bit, and the trigger above it.
+const (
+	continuesInputFlag = 1
+	triggerShift       = 1
 )
 
 const (
@@ -83,12 +89,11 @@ func (w *DetourWriter) Send(to *Topic, r *record.Record, locations Locations) er
 	w.step.value = binary.AppendVarint(w.step.value, int64(t.inputTime(w.detour, r)-r.Timestamp))
 	w.step.value = binary.AppendVarint(w.step.value, int64(r.Timestamp-written))
 	w.step.value = binary.AppendVarint(w.step.value, int64(t.mergeDelay(w.detour)))
-	var continues int64
+	flags := int64(t.trigger()) << triggerShift
 	if t.noteDetourWrite(w.detour, w.origin.value) {
-		continues = 1
+		flags |= continuesInputFlag
 	}
-	w.step.value = binary.AppendVarint(w.step.value, continues)
-	w.step.value = binary.AppendVarint(w.step.value, int64(t.trigger()))
+	w.step.value = binary.AppendVarint(w.step.value, flags)
 	if len(locations.Key)+len(locations.Value) > 0 {
 		w.step.value = binary.AppendVarint(w.step.value, int64(len(locations.Key)))
 		w.step.value = append(w.step.value, locations.Key...)
@@ -269,10 +274,9 @@ func (h *detourHeaders) cutOrderingHeaders(headers []moldau.Header, f *Flow) (re
 	h.timeShift, value = cutVarint(value)
 	h.loweredBy, value = cutVarint(value)
 	h.mergeDelay, value = cutVarint(value)
-	continues, value := cutVarint(value)
-	h.continuesInput = continues == 1
-	startedBy, value := cutVarint(value)
-	h.trigger = trigger(startedBy)
+	flags, value := cutVarint(value)
+	h.continuesInput = flags&continuesInputFlag != 0
+	h.trigger = trigger(flags >> triggerShift)
 	keyBytes, value := cutVarint(value)
 	keyEnd := min(uint64(keyBytes), uint64(len(value)))
 	h.locations = Locations{Key: value[:keyEnd], Value: value[keyEnd:]}
