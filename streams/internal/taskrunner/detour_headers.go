@@ -85,12 +85,13 @@ func (w *DetourWriter) Send(to *Topic, r *record.Record, locations Locations) er
 	// A broker rejects a timestamp that is far ahead of its clock, such as a due date from a
 	// processor or a timestamp extractor. Only the header can keep that.
 	written := min(r.Timestamp, t.worker.now)
+	inputTime := t.inputTime(w.detour, r)
 	w.step.value = binary.AppendVarint(w.step.value[:0], int64(t.step))
-	w.step.value = binary.AppendVarint(w.step.value, int64(t.inputTime(w.detour, r)-r.Timestamp))
+	w.step.value = binary.AppendVarint(w.step.value, int64(inputTime-r.Timestamp))
 	w.step.value = binary.AppendVarint(w.step.value, int64(r.Timestamp-written))
 	w.step.value = binary.AppendVarint(w.step.value, int64(t.mergeDelay(w.detour)))
 	flags := int64(t.trigger()) << triggerShift
-	if t.noteDetourWrite(w.detour, w.origin.value) {
+	if t.noteDetourWrite(w.detour, w.origin.value, inputTime) {
 		flags |= continuesInputFlag
 	}
 	w.step.value = binary.AppendVarint(w.step.value, flags)

@@ -46,7 +46,8 @@ type detour struct {
 	// feederTime is the merge time of the feeders' last record. It is in the offset metadata,
 	// because a clock may emit records before the task's next owner has processed any.
 	feederTime    *moldau.Timestamp
-	lastWriteStep step // no later step has written to the detour
+	lastWriteStep step             // no later step has written to the detour
+	lastWriteTime moldau.Timestamp // the inputTime of the last record written
 	isBypassed    bool
 	isDraining    bool // a feeder waits until the detour can be bypassed
 

@@ -66,11 +66,13 @@ func lastOriginEntry(detour *Flow) string { return hashedEntry("/origin", detour
 
 // noteDetourWrite must be called for each record that is written to d, with its origin header. It reports
 // whether the previous record in d results from the same input record.
-func (t *Task) noteDetourWrite(d *detour, origin []byte) (continuesInput bool) {
+func (t *Task) noteDetourWrite(d *detour, origin []byte, inputTime moldau.Timestamp) (continuesInput bool) {
 	// The step of an asynchronous result may precede feederStep. What a clock emits in a later step
 	// does not result from the feeders' last record.
 	hasEarlierResult := t.In != nil && d.lastWriteStep >= d.feederStep
-	continuesInput = hasEarlierResult || d.lastWriteStep == t.step
+	// A clock may pass several deadlines in one step, and other inputs may have records between them.
+	isOfLaterDeadline := t.In == nil && inputTime > d.lastWriteTime
+	continuesInput = hasEarlierResult || (d.lastWriteStep == t.step && !isOfLaterDeadline)
 	if d.lastOrigin != nil && len(origin) > 0 {
 		// The mark of the feeder's record is not enough, because a filter may have dropped its predecessors.
 		checksum := moldau.Timestamp(crc32.ChecksumIEEE(origin))
@@ -81,6 +83,7 @@ func (t *Task) noteDetourWrite(d *detour, origin []byte) (continuesInput bool) {
 		d.lastContinuingStep = max(d.lastContinuingStep, t.step)
 	}
 	d.lastWriteStep = t.step
+	d.lastWriteTime = inputTime
 	return continuesInput
 }
 

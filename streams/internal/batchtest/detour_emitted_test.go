@@ -1,0 +1,52 @@
+package batchtest
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/internal/partitioning"
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// startMergeWithCopies repartitions those results of before that have the key "copy", and merges
+// them with the others. It returns their new partition, and the keys in the order of processing.
+func (r textRun) startMergeWithCopies(before func(textStream) textStream) (partition int, keys *[]string) {
+	b := streams.NewBuilder()
+	in := before(textSource(b, "in")).WithKeySerde(serde.String).WithValueSerde(serde.String)
+	copies := in.Filter(func(key, _ string) bool { return key == "copy" }).Repartition(streams.Named("copies"))
+	others := in.Filter(func(key, _ string) bool { return key != "copy" })
+	keys = new([]string)
+	textProcessor{process: func(_ *textContext, one textRecord) error {
+		*keys = append(*keys, one.Key)
+		return nil
+	}}.addTo(others.Merge(copies))
+	plan := build(r.t, b).Plan()
+	if countDetours(plan) != 1 {
+		r.t.Fatalf("the plan has %d detours, want 1", countDetours(plan))
+	}
+	r.start(1, plan, textConfig())
+	return int(partitioning.Murmur2.Partition([]byte("copy"), 2)), keys
+}
+
+// One advance of the watermark fires two timers. The second must not overtake an earlier record.
+func TestTimersOfOneStepAreMergedAtTheirOwnTimes(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 2)
+	own, got := r.startMergeWithCopies(func(s textStream) textStream {
+		return remind(s, "reminders").Merge(s.Filter(func(key, _ string) bool { return key == "copy" }))
+	})
+	r.put("in", own, minute(1), "first")
+	r.put("in", own, minute(11), "second")
+	r.advance(2 * idleTimeout)
+	r.instances[0].stalledTopic = application + "-copies-repartition"
+	r.put("in", 1-own, minute(65), "copy")
+	r.put("in", 1-own, minute(80), "later")
+	r.put("in", 1-own, minute(81), "later")
+	r.settle()
+	r.instances[0].stalledTopic = ""
+	r.settle()
+	if want := []string{"first", "copy", "second"}; !slices.Equal(*got, want) {
+		t.Errorf("got %q, want %q", *got, want)
+	}
+}
