@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/internal/partitioning"
 	"github.com/moldau/moldau/streams/serde"
@@ -46,6 +47,31 @@ func TestTimersOfOneStepAreMergedAtTheirOwnTimes(t *testing.T) {
 	r.settle()
 	r.instances[0].stalledTopic = ""
 	r.settle()
+	if want := []string{"first", "copy", "second"}; !slices.Equal(*got, want) {
+		t.Errorf("got %q, want %q", *got, want)
+	}
+}
+
+// A record from Init has the time of the wall clock. The backlog behind it must stay in order.
+func TestRecordFromInitDoesNotDelayItsDetour(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 2)
+	announcer := textProcessor{
+		init: func(c *textContext) error {
+			c.Forward(textRecord{Key: "init", Timestamp: moldau.Timestamp(minute(1000).UnixMilli())})
+			return nil
+		},
+		process: func(c *textContext, one textRecord) error {
+			c.Forward(one)
+			return nil
+		},
+	}
+	own, got := r.startMergeWithCopies(func(s textStream) textStream { return announcer.addTo(s) })
+	r.put("in", own, minute(1), "first")
+	r.put("in", 1-own, minute(2), "copy")
+	r.put("in", own, minute(3), "second")
+	r.settle()
+	*got = slices.DeleteFunc(*got, func(key string) bool { return key == "init" })
 	if want := []string{"first", "copy", "second"}; !slices.Equal(*got, want) {
 		t.Errorf("got %q, want %q", *got, want)
 	}

@@ -115,6 +115,9 @@ func (t *Task) inputTime(d *detour, r *record.Record) moldau.Timestamp {
 	if in := t.inputAmong(d.flow.Feeders); in != nil {
 		return in.Time
 	}
+	if len(t.inputs) == 0 { // the Init of a processor emits r, so there is no watermark yet
+		return max(*d.feederTime, 0)
+	}
 	// A cache or a clock emits r, after the feeders' last record. Other partitions may have moved
 	// the watermark since. The timestamp of a wall-clock timer may be far ahead of both.
 	watermark := maxTimestamp
