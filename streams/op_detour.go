@@ -98,6 +98,7 @@ func newDetourSinkWriter[K, V any](
 	checkedKeys := checkRoundTrips(w.keys, "key")
 	checkedValues := checkRoundTrips(w.values, "value")
 	w.keys, w.values = checkedKeys, checkedValues
+	deletion := taskDeletionTime(t)
 	w.route = func(r *Record[K, V], to *taskrunner.Topic, raw *record.Record) error {
 		var locations taskrunner.Locations
 		if !r.NullKey {
@@ -106,7 +107,7 @@ func newDetourSinkWriter[K, V any](
 		if !r.NullValue {
 			locations.Value = checkedValues.description
 		}
-		return detour.Send(to, raw, locations)
+		return detour.Send(to, raw, locations, deletion.ok /* isExpiry */)
 	}
 	return w
 }

@@ -76,3 +76,26 @@ func TestRecordFromInitDoesNotDelayItsDetour(t *testing.T) {
 		t.Errorf("got %q, want %q", *got, want)
 	}
 }
+
+// The tombstone of an expired row trails the watermark, although the input is in order.
+func TestExpiryIsNotLateBehindADetour(t *testing.T) {
+	t.Parallel()
+	in := newLoopInput(0, 400)
+	table := in.stream(2, 5).ToTable(streams.TimeToLive(in.duration(21)), streams.EmitEach())
+	updates := table.ToStream()
+	rows := updates.Filter(func(_ string, v int64) bool { return v != 0 })
+	lookups := processWith(updates, func(c *valueContext, one valueRecord) error {
+		one.NullValue = false // the join would drop a tombstone
+		c.Forward(one)
+		return nil
+	})
+	r, plan := in.start(t, &generatedStream{Stream: enrich(lookups, sumsByPayee(rows))})
+	for _, e := range in.input {
+		r.send(e)
+	}
+	r.settle()
+	if countDetours(plan) != 1 || len(r.read("out")) <= len(in.input) {
+		t.Error("no tombstone has passed a detour")
+	}
+	r.expectLate(0)
+}

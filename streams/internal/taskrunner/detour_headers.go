@@ -73,8 +73,9 @@ func (t *Task) NewDetourWriter(topic string) *DetourWriter {
 // been drained.
 func (w *DetourWriter) IsBypassed() bool { return w.detour.isBypassed }
 
-// Send copies r to the task's own partition of the detour's topic, if it has one.
-func (w *DetourWriter) Send(to *Topic, r *record.Record, locations Locations) error {
+// Send copies r to the task's own partition of the detour's topic, if it has one. isExpiry is set
+// if r results from the expiry of a row, which counts as a timer behind the detour.
+func (w *DetourWriter) Send(to *Topic, r *record.Record, locations Locations, isExpiry bool) error {
 	t := w.task
 	w.origin.value = w.origin.value[:0]
 	if topic, partition, offset, ok := t.RecordOrigin(); ok {
@@ -90,7 +91,11 @@ func (w *DetourWriter) Send(to *Topic, r *record.Record, locations Locations) er
 	w.step.value = binary.AppendVarint(w.step.value, int64(inputTime-r.Timestamp))
 	w.step.value = binary.AppendVarint(w.step.value, int64(r.Timestamp-written))
 	w.step.value = binary.AppendVarint(w.step.value, int64(t.mergeDelay(w.detour)))
-	flags := int64(t.trigger()) << triggerShift
+	startedBy := t.trigger()
+	if isExpiry && startedBy == recordTrigger {
+		startedBy = timerTrigger
+	}
+	flags := int64(startedBy) << triggerShift
 	if t.noteDetourWrite(w.detour, w.origin.value, inputTime) {
 		flags |= continuesInputFlag
 	}
