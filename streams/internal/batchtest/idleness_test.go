@@ -138,3 +138,21 @@ func TestAbortOfALongTransactionRestartsTheIdleTimeout(t *testing.T) {
 		r.expectAll(23)
 	})
 }
+
+// A producer fails in several long transactions in a row, and retries soon after each abort.
+func TestOpenTransactionsBetweenAbortsAreNotIdleTime(t *testing.T) {
+	forEachGrouping(t, func(t *testing.T, plan *taskrunner.Plan) {
+		r := newTextRun(t, 2)
+		r.start(2, plan, textConfig())
+		r.put("in", 1, minute(0), "b")
+		r.putRange("in", 0, 9, "a")
+		for range 3 {
+			abort := r.putUncommitted("in", 1, minute(1))
+			r.advance(3 * idleTimeout)
+			abort()
+			r.advance(idleTimeout / 10)
+		}
+		r.put("in", 1, minute(1), "b")
+		r.expectAll(12)
+	})
+}

@@ -138,11 +138,16 @@ func (s *progressSnapshot) trackUpstreamAdvances(previous *progressSnapshot, con
 // previous snapshot, or zero.
 func (s *progressSnapshot) measureQuietTime(p *partitionProgress, before partitionProgress) {
 	isUnchanged := p.isUnchangedSince(before, s.futureThreshold)
+	hasSameOpenTransaction := before.LastStable < before.HighWatermark && p.LastStable == before.LastStable
 	p.quietSince = s.at
 	p.advancedTo = p.entries.get(advancedToEntry)
 	switch {
 	case isUnchanged && before.quietSince.Before(s.noOutageSince):
 		p.quietSince = s.noOutageSince
+	case isUnchanged && hasSameOpenTransaction && p.hasOnlySkippedSince(before):
+		// An abort would not restart the timeout, so the time until then must not count.
+		p.quietSince = s.at.Add(-before.quiet)
+		p.advancedTo = before.advancedTo
 	case isUnchanged:
 		p.quietSince = before.quietSince
 		p.advancedTo = before.advancedTo
