@@ -14,8 +14,7 @@ import (
 // lookupOrder checks that order for the store of a table in one task.
 //
 // The cache entry of a key has the times of its update and its lookups. The fields below are upper
-// bounds for what no entry tells, so the check may count too many records, but not too few. They do
-// not pass the wall clock, so a timestamp from the future inflates the count only in a backlog.
+// bounds for what no entry tells, so the check may count too many records, but not too few.
 type lookupOrder struct {
 	late  *lateReads
 	table string // the operator for which late updates are counted
@@ -23,11 +22,12 @@ type lookupOrder struct {
 	// These cover all keys, and are committed with the offsets.
 	highestLookup   *moldau.Timestamp
 	highestUpdate   *moldau.Timestamp
-	highestDeletion *moldau.Timestamp // the cache does not keep deleted rows
+	highestDeletion *moldau.Timestamp
 
-	restoredLookup moldau.Timestamp // the highest one before the task was opened
-	evictedLookup  moldau.Timestamp // the highest one of a key that is no longer cached
-	highestScan    moldau.Timestamp // the highest lookup that may have read any key
+	restoredLookup  moldau.Timestamp // the highest one before the task was opened
+	evictedLookup   moldau.Timestamp // the highest one of a key that is no longer cached
+	evictedDeletion moldau.Timestamp // likewise
+	highestScan     moldau.Timestamp // the highest lookup that may have read any key
 }
 
 // lookupOrderKey is the key under which a task holds the lookupOrder of a store.
@@ -48,13 +48,18 @@ func taskLookupOrder(task *taskrunner.Task, s *storeSpec) *lookupOrder {
 		}
 		o.restoredLookup = *o.highestLookup
 		o.evictedLookup = *o.highestLookup
+		o.evictedDeletion = *o.highestDeletion
 		return o
 	})
 }
 
+// maxOrderLead is how far, in milliseconds, a bound may be ahead of the wall clock. Brokers accept as
+// much by default. Without a limit, one wrong timestamp would inflate the count forever.
+const maxOrderLead = 3_600_000
+
 func (o *lookupOrder) raise(bound *moldau.Timestamp, ts moldau.Timestamp) {
 	if ts > *bound {
-		*bound = max(*bound, min(ts, o.late.task.Present()))
+		*bound = max(*bound, min(ts, o.late.task.Present()+maxOrderLead))
 	}
 }
 
@@ -93,7 +98,7 @@ func (c *entryCache[K, V]) lookUpRow(entry *cacheEntry[K, V]) (Opt[V], moldau.Ti
 	if entry.present || entry.dirty {
 		c.order.checkLookup(entry.time)
 	} else {
-		c.order.checkLookup(*c.order.highestDeletion)
+		c.order.checkLookup(max(entry.time, c.order.evictedDeletion))
 	}
 	return Opt[V]{entry.value, entry.present}, entry.time
 }
@@ -108,6 +113,26 @@ func (c *entryCache[K, V]) checkUpdateOrder(entry *cacheEntry[K, V], ts moldau.T
 		lookedUpAt = moldau.NoTimestamp
 	}
 	c.order.checkUpdate(ts, lookedUpAt)
+}
+
+// forgetOrder moves the times of an entry that leaves the cache into the bounds.
+func (c *entryCache[K, V]) forgetOrder(entry *cacheEntry[K, V]) {
+	c.order.raise(&c.order.evictedLookup, entry.lookedUpAt)
+	if !entry.present {
+		c.order.raise(&c.order.evictedDeletion, entry.time)
+	}
+}
+
+// checkReplacement counts a record that replaces a row with a higher timestamp. A producer may intend
+// that, but among the tasks that write a topic it is a matter of timing.
+func (w *tableWriter[K, V]) checkReplacement(row *cacheEntry[K, V], ts moldau.Timestamp) {
+	order := w.cache.order
+	if order == nil || ts >= row.time {
+		return
+	}
+	if w.task.IsRecordFromTask() {
+		order.late.countUpdateOutOfOrder(order.table)
+	}
 }
 
 // tableOrder has the lookupOrder of each store of a table.

@@ -337,7 +337,7 @@ func (c *entryCache[K, V]) evict(entry *cacheEntry[K, V]) {
 
 func (c *entryCache[K, V]) freeSlot(entry *cacheEntry[K, V]) {
 	if c.order != nil {
-		c.order.raise(&c.order.evictedLookup, entry.lookedUpAt)
+		c.forgetOrder(entry)
 	}
 	c.index.Remove(entry.rawKey, entry.slot)
 	delete(c.oldValues, entry.slot)
@@ -474,11 +474,17 @@ func (c *entryCache[K, V]) Committed() {
 
 // markClean records that the store has the modified entries, and drops those that were deleted.
 func (c *entryCache[K, V]) markClean() {
+	// A lookupOrder needs the time of a deletion, but a store whose rows expire must free its memory.
+	keepsTombstones := c.order != nil && c.timeToLive.length == 0
 	for _, slot := range c.dirty {
 		entry := &c.slots[slot]
 		entry.dirty = false
 		entry.stored = entry.present
-		if !entry.present {
+		switch {
+		case entry.present:
+		case keepsTombstones:
+			delete(c.oldValues, entry.slot)
+		default:
 			c.freeSlot(entry)
 		}
 	}

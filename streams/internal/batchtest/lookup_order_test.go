@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/serde"
@@ -375,4 +376,85 @@ func TestRestartDoesNotCountTheStragglersThatLookupsHaveFound(t *testing.T) {
 		t.Errorf("%d lookups are wrong", wrong)
 	}
 	r.expectLate(0)
+}
+
+// The topic is a dump of a database, with the time of each row's last change. It exceeds the preview.
+func TestLookupsMissNoRowOfAnUnorderedSnapshot(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	var rows, lookups []event
+	for n := range int64(4000) {
+		rows = append(rows, event{fmt.Sprint(n), newValue(1000+2*n, 1)})
+		lookups = append(lookups, event{fmt.Sprint(n), newValue(3001+2*n, 1)})
+	}
+	r.Shuffle(len(rows), func(i, j int) { rows[i], rows[j] = rows[j], rows[i] })
+	r.sendBatches("in", 50, rows...)
+	r.sendBatches("other", 50, lookups...)
+	shape := lookupShapes()["table"]
+	shape.start(r, 100_000)
+	r.settle()
+	if wrong := shape.countWrong(r, lookups, rows); wrong > 0 {
+		t.Errorf("%d lookups are wrong", wrong)
+	}
+}
+
+func TestOnlyTheDeletionOfItsKeyMakesALookupLate(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	lookupShapes()["table"].start(r, 0)
+	now := moldau.Timestamp(r.instances[0].now().UnixMilli())
+	lookUpNow := func(key string) {
+		lookup := event{key, 1}.record()
+		lookup.Timestamp = now
+		r.sendTo("other", 0, lookup)
+		r.settle()
+	}
+	r.sendBatches("in", 1, event{"a", newValue(1000, 1)})
+	r.sendTo("in", 0, record.Record{Key: []byte("a"), Timestamp: now + 20_000}) // from a fast clock
+	r.settle()
+	lookUpNow("b")
+	r.expectLate(0)
+	lookUpNow("a")
+	r.expectLate(1)
+	r.instances[0].restart()
+	lookUpNow("a")
+	r.expectLate(2)
+}
+
+// The updates of one key come from several tasks of another application.
+func TestOlderUpdateFromAnotherTaskIsCounted(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	r.writeRekeyed(40, func(int) string { return "a" })
+	b := streams.NewBuilder()
+	streams.JoinTable(textSource(b, "other"), textSource(b, "in").ToTable(), keepRow).To("out")
+	r.expectDisorder(r.runToEnd(b), "Versioned")
+}
+
+// A deletion holds behind a mapped stream (ksqlDB issue 1169), and against an older version that
+// arrives after it (KAFKA-14834), whether or not the cache still has it.
+func TestDeletedRowStaysDeletedInAJoin(t *testing.T) {
+	t.Parallel()
+	for _, cacheBytes := range []int64{0, 1} {
+		r := newTextRun(t, 1)
+		r.createTopic("right", 1)
+		b := streams.NewBuilder()
+		mapped := streams.MapValues(streams.Source(b, "in", serde.String, serde.Int64), func(v int64) int64 { return v })
+		right := streams.TableSource(b, "right", serde.String, serde.Int64)
+		joined := streams.JoinTables(mapped.ToTable(streams.Versioned(time.Hour)), right, pair)
+		streams.JoinTable(streams.Source(b, "other", serde.String, serde.Int64), joined, pair).To("out")
+		config := textConfig()
+		config.CacheBytes = cacheBytes
+		r.start(1, build(t, b).Plan(), config)
+		r.sendBatches("right", 1, event{"a", newValue(2, 1)})
+		r.sendBatches("in", 1, event{"a", newValue(10, 1)}, event{"a", newValue(30, 0)})
+		r.sendBatches("other", 1, event{"a", newValue(11, 1)})
+		r.settle()
+		r.sendBatches("in", 1, event{"a", newValue(20, 1)})
+		r.sendBatches("other", 1, event{"a", newValue(31, 1)})
+		r.settle()
+		if got := r.matchTimes(); !slices.Equal(got, []int64{11}) {
+			t.Errorf("CacheBytes %d: the lookups at %v found the row, want that at 11", cacheBytes, got)
+		}
+	}
 }

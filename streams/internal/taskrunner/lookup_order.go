@@ -3,12 +3,22 @@ package taskrunner
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/moldau/moldau"
 )
 
 // KeepsTimestampOrder is false with Config.ArrivalOrder.
 func (t *Task) KeepsTimestampOrder() bool { return !t.worker.instance.config.ArrivalOrder }
+
+// IsRecordFromTask reports whether a task of this application or of another one has written the
+// current record.
+func (t *Task) IsRecordFromTask() bool {
+	if t.In == nil {
+		return false
+	}
+	return t.In.source.Internal || slices.ContainsFunc(t.In.clock.producers, (*producerTime).isSink)
+}
 
 // OptionalTime is like CommittedTime, but is committed only if the offset metadata has room.
 func (t *Task) OptionalTime(name string) *moldau.Timestamp {
@@ -17,7 +27,8 @@ func (t *Task) OptionalTime(name string) *moldau.Timestamp {
 
 var errOutOfOrder = errors.New("a lookup has missed an update of its row or has seen a later one, or an aggregate " +
 	"has expired at another time than in a batch job; a partition is out of order, a producer lags, or an operator " +
-	"delays records; make the table Versioned and give its join a Grace, or put SortByTime before the aggregation")
+	"delays records; make the table Versioned and give its join a Grace, or put SortByTime before the aggregation; " +
+	"in a backlog, a larger Config.CacheBytes also lets lookups search more of the table's topic")
 
 // OutOfOrder counts a lookup or an update that comes after a later one which it should precede.
 func (d *DropCounters) OutOfOrder() {

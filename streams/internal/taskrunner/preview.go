@@ -60,6 +60,10 @@ type preview struct {
 	latest []previewedRecord
 	// earliest has the stragglers that are older than all later ones, so their times ascend.
 	earliest []previewedRecord
+	// tail has the last unprocessed records. If the preview is full, the records beyond it are expected
+	// to continue from tailTime.
+	tail     []previewedRecord
+	tailTime moldau.Timestamp
 	// writerWatermark is from the last header of an application that writes the partition.
 	writerWatermark moldau.Timestamp
 	hasWriter       bool
@@ -73,7 +77,10 @@ type previewedRecord struct {
 	time   moldau.Timestamp
 }
 
-const previewedRecordBytes = 16
+const (
+	previewedRecordBytes = 16
+	maxTailRecords       = 256
+)
 
 // openPreviews gives a preview to the partitions of the tables that the task looks up.
 func (t *Task) openPreviews() {
@@ -137,9 +144,8 @@ func (pv *preview) hiddenTime() moldau.Timestamp {
 	if !pv.isFull {
 		return hidden
 	}
-	// The records beyond the preview continue at the time of its last ones. In a disordered output
-	// of an application, they may be as old as its watermark.
-	hidden = min(hidden, max(pv.reader.recent[0], pv.reader.recent[1]))
+	hidden = min(hidden, pv.tailTime)
+	// In a disordered output of an application, further records may be as old as its watermark.
 	if pv.hasWriter && len(pv.earliest) > 0 {
 		hidden = min(hidden, pv.writerWatermark)
 	}
@@ -177,6 +183,9 @@ func (t *Task) extendPreview(pv *preview) error {
 		hasMore = hasMore && !pv.isPaused()
 		// The last quarter is for the batches that are fetched while the task processes others.
 		pv.isFull = hasMore && pv.batchBytes >= room-limit/4
+		if pv.isFull {
+			pv.tailTime = lowTimeOf(pv.tail[len(pv.tail)/2:]) // a short tail starts at the next record
+		}
 		pv.isCurrent = pv.isFull || !hasMore
 		if pv.isCurrent || b == nil {
 			return nil
@@ -195,6 +204,21 @@ func (t *Task) extendPreview(pv *preview) error {
 	return nil
 }
 
+// lowTimeOf returns the lowest time of the records, or maxTimestamp. It ignores the oldest sixteenth,
+// and at least one record, because a few old ones must not make a table run far ahead.
+func lowTimeOf(records []previewedRecord) moldau.Timestamp {
+	ignored := max(1, len(records)/16)
+	if len(records) <= ignored {
+		return maxTimestamp
+	}
+	times := make([]moldau.Timestamp, 0, maxTailRecords)
+	for _, r := range records {
+		times = append(times, r.time)
+	}
+	slices.Sort(times)
+	return times[ignored]
+}
+
 func (pv *preview) isPaused() bool { return pv.table.position <= pv.retryAt }
 
 // startAtNextRecord begins the preview anew, because the task has processed all that it covered.
@@ -202,7 +226,6 @@ func (pv *preview) startAtNextRecord() {
 	pv.coversOpenBatch = true
 	pv.latest = append(pv.latest[:0], previewedRecord{offset: pv.table.Offset, time: pv.table.Time})
 	pv.reader.time = max(pv.table.time, pv.table.Time)
-	pv.reader.recent = [2]moldau.Timestamp{pv.table.Time, pv.table.Time}
 	writer := pv.table.clock.current
 	pv.hasWriter = writer != nil && writer.isSink()
 	if pv.hasWriter {
@@ -232,14 +255,16 @@ func (t *Task) previewBatch(pv *preview, records *record.Cursor) error {
 func (pv *preview) previewRecord() (err error) {
 	in := &pv.reader
 	pv.readWatermarkHeader()
-	in.ownTime = maxTimestamp // a timestamp extractor may lower it
 	in.Time, err = pv.handler.PreviewTime(&in.raw, in)
 	if err != nil || in.Time < 0 {
 		return err
 	}
-	in.ownTime = min(in.ownTime, in.Time)
-	in.observe()
+	in.time = max(in.time, in.Time)
 	previewed := previewedRecord{offset: in.Offset, time: in.Time}
+	if len(pv.tail) == maxTailRecords {
+		pv.tail = pv.tail[1:]
+	}
+	pv.tail = append(pv.tail, previewed)
 	later := sort.Search(len(pv.latest), func(i int) bool { return pv.latest[i].time <= in.Time })
 	pv.latest = append(pv.latest[:later], previewed)
 	if later == 0 {
@@ -286,6 +311,7 @@ func (pv *preview) takeBatch(b record.Batch) {
 func (pv *preview) removeProcessed() {
 	pv.earliest = recordsFrom(pv.earliest, pv.table.position)
 	pv.latest = recordsFrom(pv.latest, pv.table.position)
+	pv.tail = recordsFrom(pv.tail, pv.table.position)
 	pv.handler.RemoveStragglers(pv.table.position)
 }
 
