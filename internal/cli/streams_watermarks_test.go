@@ -23,18 +23,7 @@ func TestStreamsDescribeNamesTheStoreOfAnOperator(t *testing.T) {
 	b := streams.NewBuilder()
 	grouped := streams.Source(b, topic, serde.String, serde.String).GroupByKey()
 	streams.CountWindows(grouped, streams.Tumbling(time.Minute), streams.Materialized("clicks"))
-	topology, err := b.Build()
-	if err != nil {
-		t.Fatal(err)
-	}
-	app, err := streams.New(topology, streams.Config{
-		ApplicationID: name,
-		Brokers:       []string{strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")},
-		Logger:        slog.New(slog.DiscardHandler),
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	app := newQuietApp(t, s.env[1], b, streams.Config{ApplicationID: name})
 	ctx, stop := context.WithCancel(t.Context())
 	runErr := make(chan error, 1)
 	go func() { runErr <- app.Run(ctx) }()
@@ -57,19 +46,7 @@ func TestStreamsDescribeNamesTheUpstreamApplication(t *testing.T) {
 	}
 	s, topic := brokerShell(t)
 	catchUp := func(name string, b *streams.Builder) {
-		topology, err := b.Build()
-		if err != nil {
-			t.Fatal(err)
-		}
-		app, err := streams.New(topology, streams.Config{
-			ApplicationID: name,
-			Brokers:       []string{strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")},
-			IdleTimeout:   time.Hour,
-			Logger:        slog.New(slog.DiscardHandler),
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		app := newQuietApp(t, s.env[1], b, streams.Config{ApplicationID: name, IdleTimeout: time.Hour})
 		if err := app.CatchUp(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -100,4 +77,20 @@ func TestStreamsDescribeNamesTheUpstreamApplication(t *testing.T) {
 	if got := s.mustRun("", "streams", "describe", reader); !strings.Contains(got, want) {
 		t.Errorf("the description lacks %q:\n%s", want, got)
 	}
+}
+
+// newQuietApp returns an application without a log, for the broker in a shell's environment entry.
+func newQuietApp(t *testing.T, bootstrapEntry string, b *streams.Builder, config streams.Config) *streams.App {
+	t.Helper()
+	topology, err := b.Build()
+	if err != nil {
+		t.Fatal(err)
+	}
+	config.Brokers = []string{strings.TrimPrefix(bootstrapEntry, "MOLDAU_BOOTSTRAP=")}
+	config.Logger = slog.New(slog.DiscardHandler)
+	app, err := streams.New(topology, config)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return app
 }
