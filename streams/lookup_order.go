@@ -14,7 +14,8 @@ import (
 // lookupOrder checks that order for the store of a table in one task.
 //
 // The cache entry of a key has the times of its update and its lookups. The fields below are upper
-// bounds for what no entry tells, so the check may count too many records, but not too few.
+// bounds for what no entry tells, so the check may count too many records. It can miss some beyond
+// maxOrderLead, or after a restart if the offset metadata had no room for the bounds.
 type lookupOrder struct {
 	late  *lateReads
 	table string // the operator for which late updates are counted

@@ -472,7 +472,8 @@ func (c *entryCache[K, V]) Committed() {
 	c.evictToSize(c.store.CacheLimit(c.size))
 }
 
-// markClean records that the store has the modified entries, and drops those that were deleted.
+// markClean records that the store has the modified entries, and drops the deleted ones that no
+// lookupOrder needs.
 func (c *entryCache[K, V]) markClean() {
 	// A lookupOrder needs the time of a deletion, but a store whose rows expire must free its memory.
 	keepsTombstones := c.order != nil && c.timeToLive.length == 0

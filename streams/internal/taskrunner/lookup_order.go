@@ -11,8 +11,8 @@ import (
 // KeepsTimestampOrder is false with Config.ArrivalOrder.
 func (t *Task) KeepsTimestampOrder() bool { return !t.worker.instance.config.ArrivalOrder }
 
-// IsRecordFromTask reports whether a task of this application or of another one has written the
-// current record.
+// IsRecordFromTask reports whether a task of this application or of another one writes the
+// partition of the current record.
 func (t *Task) IsRecordFromTask() bool {
 	if t.In == nil {
 		return false

@@ -15,7 +15,7 @@ import (
 // application that has processed a backlog.
 //
 // Before a task lets a lookup pass the next record of a table, it therefore previews the records
-// behind that. They are still processed in the order of their offsets, so a preview commits nothing.
+// behind that. They are still processed in the order of their offsets, so the position stays one offset.
 // It waits for no record that has yet to be written. See docs/adr/0093.
 
 // StragglerPolicy says how lookups get to see the stragglers of a source.
@@ -97,7 +97,7 @@ func (t *Task) openPreviews() {
 				isPreviewed:    true,
 				inputPartition: &inputPartition{queue: p.queue},
 			},
-			retryAt: -1,
+			retryAt: -1, // none
 		}
 		t.worker.instance.bufferedPartitions.Add(1)
 		for _, reader := range t.inputs {
