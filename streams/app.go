@@ -92,7 +92,7 @@ type Config struct {
 	// of the input topics, like max.task.idle.ms. Set it if a table's producer may lag behind the
 	// stream that is joined with it; windows do not need it. By default, a record waits only for
 	// the older ones that were written before it. For a lag without a bound, or for input that is
-	// out of order, use Versioned and Grace instead; see JoinTable.
+	// out of order, use Builder.SortInputs instead.
 	MaxTaskIdle time.Duration
 	// ArrivalOrder processes each record without waiting for older ones, like max.task.idle.ms=-1, so
 	// that the other instances go on processing while one is slow or has failed. Windows and
@@ -184,6 +184,9 @@ func New(t *Topology, c Config) (*App, error) {
 	}
 	if c.ArrivalOrder && c.MaxTaskIdle > 0 {
 		return nil, errors.New("invalid config: with ArrivalOrder no record waits, so MaxTaskIdle must be 0")
+	}
+	if (c.ArrivalOrder || c.Guarantee == AtLeastOnce) && t.plan.SortsInputs {
+		return nil, errors.New("invalid config: SortInputs supports neither ArrivalOrder nor AtLeastOnce")
 	}
 	c.IdleTimeout = cmp.Or(c.IdleTimeout, defaultIdleTimeout)
 	if c.StandbyReplicas < 0 || c.AcceptableRecoveryLag < 0 {

@@ -75,6 +75,7 @@
 // The watermark is the time that all input partitions have reached, except idle ones; see
 // [Config.IdleTimeout]. Live input gives the same windows as a replay if no record is late.
 // [Config.AdvanceWhenIdle] closes windows when the input stops, and [App.RunToEnd] at its end.
+// Lookups and processors do not wait for the watermark, unless you call [Builder.SortInputs].
 //
 // With [EmitFinal], each row is emitted once, when its window closes. Otherwise it is emitted by
 // every commit that changed it. The results do not depend on whether or when an instance crashed.

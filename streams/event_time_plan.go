@@ -36,7 +36,9 @@ func newFlowGraph(subs [][]*node) *flowGraph {
 	g.groupSources()  // so that an idle one can follow the watermark of those whose records it meets
 	g.describeCopiesOfDetours()
 	g.describeLookupOrder()
-	g.describePreviews()
+	if !g.sortsInputs() {
+		g.describePreviews()
+	}
 	g.forceEmitEach()
 	return g
 }
@@ -61,6 +63,7 @@ func newWaitGraph(subs [][]*node) *flowGraph {
 				Topic:              n.topic,
 				ExtractsTimestamps: n.sourceSettings.extractTime != nil,
 				IsDetour:           n.isDetour(),
+				Sort:               n.sourceSettings.sort,
 			}
 		}
 	}

@@ -236,6 +236,24 @@ func ExampleStream_DeduplicateByKey() {
 	// disk 95% full
 }
 
+func ExampleBuilder_SortInputs() {
+	b := streams.NewBuilder().SortInputs(time.Hour)
+	tariffs := streams.TableSource(b, "tariffs", serde.String, serde.String)
+	calls := streams.Source(b, "calls", serde.String, serde.String)
+	bill := func(call, tariff string) string { return call + " at the " + tariff + " rate" }
+	streams.JoinTable(calls, tariffs, bill).To("bills")
+
+	d := drive(b)
+	tariffsIn := streamtest.Input(d, "tariffs", serde.String, serde.String)
+	callsIn := streamtest.Input(d, "calls", serde.String, serde.String)
+	callsIn.SendAt(noon.Add(time.Minute), "ada", "local")
+	tariffsIn.SendAt(noon, "ada", "day") // it arrives after the call
+	tariffsIn.SendAt(noon.Add(8*time.Hour), "ada", "night")
+	printRecords(streamtest.Output(d, "bills", serde.String, serde.String))
+	// Output:
+	// ada local at the day rate
+}
+
 func ExampleStream_SortByTime() {
 	b := streams.NewBuilder()
 	streams.Source(b, "scans", serde.String, serde.String).SortByTime(streams.Grace(time.Hour)).To("journeys")

@@ -8,7 +8,8 @@ import "github.com/moldau/moldau/streams/internal/taskrunner"
 // row as of the record's timestamp; see also Grace (ST-74, ST-75).
 //
 // If an input is out of order or its producer lags, a lookup can find another row than in a batch
-// job. The metric late_records_total counts that. Versioned together with Grace prevents it.
+// job. The metric late_records_total counts that. Builder.SortInputs prevents it, as does Versioned
+// together with Grace.
 func JoinTable[K, V, T, R any](s Stream[K, V], t Table[K, T], f func(V, T) R, opts ...JoinTableOption) Stream[K, R] {
 	return joinTable(s, t, false /* left */, func(v V, row Opt[T]) Opt[R] {
 		if !row.ok {

@@ -31,6 +31,8 @@ type sourceSettings struct {
 	// userHeaders is set if operators add headers of their own to the topic's records. It returns a
 	// record's headers without those, for Config.OnFailure.
 	userHeaders func([]Header) []Header
+	// sort is nil without Builder.SortInputs.
+	sort *taskrunner.InputSort
 	// pattern is nil if the node reads a single topic.
 	pattern *regexp.Regexp
 	// open opens the downstream handlers in a task. Its result creates one decoder per topic.
@@ -177,6 +179,10 @@ func (d *sourceDecoder[K, V]) Decode(raw *record.Record) (moldau.Timestamp, erro
 		return 0, err
 	}
 	r := &d.record
+	if at, isSorted := d.task.In.SortedTime(); isSorted { // it was decoded before, in the order of its topic
+		r.Timestamp = at
+		return at, nil
+	}
 	if d.keySchemas != nil && !r.NullKey {
 		d.keySchemas.check(raw.Key)
 	}

@@ -66,7 +66,7 @@ func splitSubtopologies(nodes []*node) (subs [][]*node) {
 
 // hasInternalTopics reports whether the topology has a repartition or changelog topic.
 func (t *Topology) hasInternalTopics() bool {
-	return slices.ContainsFunc(t.nodes, func(n *node) bool {
+	return t.plan.SortsInputs || slices.ContainsFunc(t.nodes, func(n *node) bool {
 		return n.hasInternalTopic || slices.ContainsFunc(n.stores, func(s *storeSpec) bool { return s.changelog })
 	})
 }
@@ -83,6 +83,7 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 	plan := &taskrunner.Plan{AdaptFailureHandler: func(f any) func(taskrunner.Failure) taskrunner.FailureAction {
 		return adaptFailureHandler(f.(func(Failure) FailureAction))
 	}}
+	plan.SortsInputs = graph.sortsInputs()
 	plan.Outputs = graph.outputs
 	plan.OperatorStores = t.operatorStores()
 	for _, nodes := range t.subs {
@@ -145,6 +146,7 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 		sub.StoreInputs = graph.storeInputs(nodes)
 		sub.AuxiliaryInputs = graph.auxiliaryInputs(nodes)
 		graph.addCausesStores(&sub, nodes)
+		addSortStores(&sub)
 		sub.CopartitionGroups = copartitionGroups(nodes)
 		sub.Names = t.numberedNames(nodes) // to detect generated names that shift between versions
 		sub.Open = func(task *taskrunner.Task) []func(topic string) taskrunner.SourceHandler {

@@ -252,6 +252,7 @@ func (g *flowGraph) groupSources() {
 	for group, n := range g.sources {
 		g.flows[n].Group = group
 	}
+	g.groupSortedSources()
 	for _, n := range g.nodes {
 		if n.kind == sinkNode {
 			g.mergeGroups(g.sinksOfSameTopic(n))

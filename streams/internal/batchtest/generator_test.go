@@ -60,7 +60,8 @@ type generator struct {
 	disorder     int64 // how far the input is out of order, and the grace period of all windows
 	sources      []*generatedStream
 	topics       []string
-	streamTopics []string     // the input topics that are not tables
+	streamTopics []string // the input topics that are not tables
+	tableTopics  []string
 	input        []inputEvent // in order of arrival
 	outputs      []generatedOutput
 	wantWithout  func(late []event) []event // see someLate
@@ -72,6 +73,9 @@ func generate(seed uint64, s scenario) *generator {
 	g.keys = 2 + g.IntN(7)
 	if g.IntN(4) == 0 || g.skewed || g.jitter {
 		g.disorder = 1 + g.Int64N(20)
+	}
+	if g.sorted {
+		g.b.SortInputs(g.duration(g.disorder))
 	}
 	if g.late == someLate {
 		g.addWindowsWithLateOutput()
@@ -125,7 +129,7 @@ func (g *generator) addInput(topic string, e event, arrival int64) {
 }
 
 // isOrdered reports whether the records arrive in timestamp order, as lookups and folds require.
-func (g *generator) isOrdered() bool { return g.disorder == 0 && !g.breaksOrder() }
+func (g *generator) isOrdered() bool { return g.sorted || (g.disorder == 0 && !g.breaksOrder()) }
 
 // addTopic generates an input topic. Some are sparse, and some end early.
 func (g *generator) addTopic() (string, []event) {
@@ -378,6 +382,7 @@ func (g *generator) table(depth int, adapt func(*generatedStream) *generatedStre
 	kind := g.IntN(7)
 	if kind == 0 && g.isOrdered() {
 		topic, events := g.addTopic()
+		g.tableTopics = append(g.tableTopics, topic)
 		return generatedTable{streams.TableSource(g.b, topic, serde.String, serde.Int64), events,
 			"table(" + topic + ")"}
 	}

@@ -87,7 +87,7 @@ func (r *scenarioRun) check(read func(topic string) []record.Record) error {
 	case (r.late == oneLate || r.lookups) && counted > 0:
 		r.lateRecords = counted
 		return nil
-	case r.loops && r.jitter && counted == r.countOutOfOrder(): // markRepetitions must be right all the same
+	case r.loops && r.jitter && !r.sorted && counted == r.countOutOfOrder(): // markRepetitions must be right all the same
 	case counted > 0:
 		return fmt.Errorf("%w: %d are counted, want none", errWrongLateCount, counted)
 	}

@@ -45,6 +45,19 @@ func TestInMemory(t *testing.T) {
 	}
 }
 
+// TestSortedInMemory is like TestInMemory for input that is out of order, and SortInputs.
+func TestSortedInMemory(t *testing.T) {
+	t.Parallel()
+	for seed := range *generatedSeeds / 4 {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			t.Parallel()
+			if err := runGenerated(t, seed, scenario{sorted: true, jitter: true}, func(*taskrunner.Plan) {}); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}
+
 // TestComparisonCanFail shows that the comparison fails without each part of the
 // event-time mechanism.
 func TestComparisonCanFail(t *testing.T) {
@@ -123,7 +136,7 @@ func runGenerated(t *testing.T, seed uint64, s scenario, changePlan func(*taskru
 	for range 8 {
 		r.takeRandomStep()
 	}
-	if !bounded {
+	if !bounded && !s.sorted { // the records of the last grace period wait for the end
 		r.settle()
 		err = g.compare(false, r.read)
 	}

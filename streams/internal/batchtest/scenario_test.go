@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/internal/cluster/memory"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
@@ -38,6 +39,7 @@ type scenario struct {
 	jitter       bool // the records are out of order within the grace period
 	lookups      bool // tables are looked up despite disorder; a wrong result must be counted as late
 	versioned    bool // versioned tables are looked up with a grace period
+	sorted       bool // the topology has SortInputs, so that all operators get ordered input
 	late         lateness
 }
 
@@ -97,6 +99,14 @@ func TestImperfectInput(t *testing.T) {
 		"one late lookup":  {lookups: true, late: oneLate},
 		"lagging versions": {versioned: true, lagging: true, outliers: 1},
 		"chained versions": {versioned: true, chained: true, jitter: true},
+		"sorted lag":       {sorted: true, lagging: true, jitter: true},
+		"sorted skew":      {sorted: true, skewed: true, outliers: 1},
+		"sorted outages":   {sorted: true, lagging: true, outages: true},
+		"sorted and rare":  {sorted: true, lagging: true, rare: true},
+		"sorted and wide":  {sorted: true, jitter: true, partitions: widePartitions},
+		"sorted chain":     {sorted: true, chained: true, lagging: true},
+		"sorted loops":     {sorted: true, loops: true, jitter: true, lagging: true, outliers: 1},
+		"sorted, one late": {sorted: true, late: oneLate},
 		"one late":         {late: oneLate, partitions: 1},
 		"late and lagging": {late: someLate, lagging: true, outages: true},
 		"late outliers":    {late: someLate, outliers: 3, partitions: 1},
@@ -225,7 +235,7 @@ func (r *scenarioRun) startUpstream(config taskrunner.Config) {
 }
 
 func (r *scenarioRun) send(e inputEvent) {
-	if r.upstream != nil {
+	if r.upstream != nil && slices.Contains(r.streamTopics, e.topic) {
 		e.topic = rawPrefix + e.topic
 	}
 	if e.straggler {
@@ -288,7 +298,7 @@ func runScenario(t *testing.T, seed uint64, s scenario, timeout time.Duration) *
 	}
 	r.start(instances, build(t, g.b).Plan(), config)
 	r.instances[0].fetchesOneBatch = true
-	if s.chained {
+	if s.chained && len(g.streamTopics) > 0 {
 		r.startUpstream(config)
 	}
 	maxStep := 40
@@ -311,13 +321,14 @@ func runScenario(t *testing.T, seed uint64, s scenario, timeout time.Duration) *
 		r.takeRandomStep()
 	}
 	r.sendTicks()
-	if s.chained {
+	if r.upstream != nil {
 		r.upstream.settle()
 		r.settle()
 		r.elapsed += timeout // some partitions may never have had a record
 	}
-	if s.outages {
+	if s.outages || s.sorted {
 		// After long outages, a tick is no jump in some partitions. It then does not confirm those of the others.
+		// Sorted records also wait for the partitions of tables, of which only one gets a tick.
 		r.settle()
 		r.elapsed += timeout
 	}
@@ -333,6 +344,11 @@ func (r *scenarioRun) sendTicks() {
 	}
 	if r.boundedLead {
 		ticks = 20
+	}
+	if r.sorted {
+		for _, topic := range r.tableTopics { // a table drops a record without a key
+			r.sendTo(topic, 0, record.Record{Timestamp: tickTime})
+		}
 	}
 	for _, topic := range r.streamTopics {
 		for p := range r.partitionsOf(topic) {

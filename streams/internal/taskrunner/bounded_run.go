@@ -46,6 +46,7 @@ const (
 	reading         runStage = 0
 	finished        runStage = 1 // the operators that its records reach have emitted everything
 	awaitingLookups runStage = 2 // as finished, except for the operators that depend on an expiry
+	releasing       runStage = 3 // a sorted partition has its final watermark; see sorted_progress.go
 )
 
 func (s runStage) hasReached(goal runStage) bool { return s == goal || s == finished }
@@ -151,6 +152,9 @@ func (s *progressSnapshot) remainingRecords() (n int64) {
 		}
 		if end != maxOffset { // otherwise its leader has not responded
 			n += max(0, int64(end-p.offset))
+		}
+		if !keepsWindowsOpen(s.run) {
+			n += int64(p.entries[bufferedRecordsEntry])
 		}
 	}
 	return n
@@ -285,16 +289,13 @@ func (p *inputPartition) isDrained(s *progressSnapshot) bool {
 	if p.run.number != s.run || slices.ContainsFunc(p.lanes, hasDecodedRecord) {
 		return false
 	}
-	// Input topics whose records meet form a group with a common watermark. It is final only when
-	// all of them have reached the end, as have the groups that they follow.
+	if !p.source.Internal && !p.hasFinalWatermark(s) {
+		return false
+	}
+	if p.sorter != nil && !p.sorter.isDrained(s) {
+		return false
+	}
 	flow := p.source.Flow
-	isReading := func(group int) bool { return !s.sourceGroups[group].atRunEnd }
-	if !p.source.Internal && flow.followsAny(isReading) {
-		return false
-	}
-	if p.clock.hasUnpolledWriters(bounds.entries) { // they hold the watermark until the next poll
-		return false
-	}
 	feederStage := awaitingLookups
 	if flow.DependsOnExpiry {
 		feederStage = finished
@@ -305,6 +306,18 @@ func (p *inputPartition) isDrained(s *progressSnapshot) bool {
 		return false
 	}
 	return p.run.stage != reading || p.position >= min(p.run.end, bounds.HighWatermark)
+}
+
+// hasFinalWatermark reports whether s has the last watermark of the run for a partition of an input topic.
+// Topics whose records meet form a group with a common watermark. It is final only when all of them have
+// reached the end, as have the groups that they follow.
+func (p *inputPartition) hasFinalWatermark(s *progressSnapshot) bool {
+	isReading := func(group int) bool { return !s.sourceGroups[group].atRunEnd }
+	if p.source.Flow.followsAny(isReading) {
+		return false
+	}
+	committed := s.partitions[p.queue.TopicPartition].entries
+	return !p.clock.hasUnpolledWriters(committed) // they hold the watermark until the next poll
 }
 
 // finishRun takes the next step at the end of a bounded run: it flushes the first operator whose

@@ -56,6 +56,9 @@ func (s *progressSnapshot) collectDeadLetterProgress(sink *Sink) {
 	for _, source := range s.sources {
 		for _, id := range source.partitions {
 			p := s.partitions[id]
+			if p.isSorted() {
+				committed = min(committed, p.head)
+			}
 			// A task does not commit just for its entry. Without a backlog, it can only fail on records
 			// that the watermarks of the sources and sinks cover.
 			if p.offset >= p.HighWatermark {

@@ -10,13 +10,13 @@ import "github.com/moldau/moldau"
 // is being decoded. The record then neither confirms nor contradicts the time of its predecessor.
 func (in *Input) InheritTime() moldau.Timestamp {
 	in.ownTime = moldau.NoTimestamp
-	return max(0, in.time)
+	return in.partitionTime()
 }
 
 // ExtractTime returns the timestamp that extract gives the record that is being decoded. If that may
 // repeat an unconfirmed partition time, a second call shows what the record would get without it.
 func (in *Input) ExtractTime(extract func(partitionTime moldau.Timestamp) moldau.Timestamp) moldau.Timestamp {
-	partitionTime := max(0, in.time)
+	partitionTime := in.partitionTime()
 	at := extract(partitionTime)
 	if in.isPreviewed {
 		return at

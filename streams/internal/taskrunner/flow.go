@@ -33,6 +33,8 @@ type Flow struct {
 	// Ordered is set if a downstream result depends on the order of the records. Otherwise they
 	// neither wait nor are waited for.
 	Ordered bool
+	// Sort is set for an input topic whose records wait for the watermark; see sorted_input.go.
+	Sort *InputSort
 	// PreviewedFor is set for the input topic of a table. It has the sources whose records look that
 	// up, and for which the task therefore searches the topic for Stragglers; see preview.go.
 	PreviewedFor []*Flow

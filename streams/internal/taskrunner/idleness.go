@@ -172,6 +172,12 @@ func (p partitionProgress) isUnchangedSince(before partitionProgress, futureThre
 	earlier, _ := before.eventTime(futureThreshold)
 	wasObserved := !before.quietSince.IsZero() && p.LeaderEpoch == before.LeaderEpoch
 	sameOffsets := p.HighWatermark == before.HighWatermark && p.offset == before.offset
+	// A sorted partition is read in step with the watermark. If its timeout began at the end of its
+	// backlog, a replay would wait for the timeouts of all partitions one after the other.
+	hasSameBacklog := before.offset < before.HighWatermark && p.HighWatermark == before.HighWatermark
+	if p.isSorted() && hasSameBacklog {
+		return wasObserved
+	}
 	return wasObserved && at == earlier && (sameOffsets || p.hasOnlySkippedSince(before))
 }
 

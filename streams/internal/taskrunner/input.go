@@ -45,6 +45,7 @@ type inputPartition struct {
 	split *splitter // nil unless the partition is split into lanes
 	grant grant     // caches which records need not wait for other inputs
 
+	sorter  *sorter    // nil unless its records are sorted
 	preview *preview   // nil unless the partition updates a table that is looked up
 	tables  []*preview // of the tables that its own records look up
 
@@ -75,14 +76,27 @@ type Input struct {
 	next        moldau.Offset // earlier records are processed, and are skipped if they are read again
 	suspended   bool          // this is a copy that an asynchronous operator holds
 	isPreviewed bool          // this is the reader of a preview, which moves no watermark
+	isReleased  bool          // its records come from the store of a sorter
 	// ownTime is the time that the next record vouches for. It is Time unless that is derived from the
 	// partition time, and NoTimestamp if the record has no time of its own.
 	ownTime moldau.Timestamp
 }
 
+func (p *inputPartition) newInput() *Input {
+	return &Input{
+		Topic:          p.queue.Topic,
+		Partition:      p.queue.Partition,
+		inputPartition: p,
+		handler:        p.newHandler(p.queue.Topic),
+	}
+}
+
 // loadNext decodes the input's next record, unless one is ready or none has been fetched. A corrupt
 // batch is fatal, because its records cannot be identified and skipped.
 func (t *Task) loadNext(in *Input) error {
+	if in.isReleased {
+		return t.loadDueRecord(in)
+	}
 	for !in.ready && !in.isAtEnd() {
 		before := in.position
 		more, err := in.readRecord()
@@ -242,6 +256,13 @@ func (p *inputPartition) openBatch(c *record.Cursor, b record.Batch) error {
 // advance moves the input past the current record.
 func (in *Input) advance() {
 	in.ready = false
+	if in.sorter != nil {
+		in.sorter.task.noteReleased(in, nil /* buffered */)
+	}
+	if in.isReleased {
+		in.sorter.buffer.removeTaken()
+		return
+	}
 	in.next = in.Offset + 1
 	if in.split == nil {
 		in.position = in.next
@@ -295,6 +316,9 @@ func (p *inputPartition) writersFloor() moldau.Timestamp {
 // progress returns what the task tells other tasks, and its next owner, about the partition. head
 // is the lowest timestamp of a decoded record, and no record below the offset scanned is older.
 func (p *inputPartition) progress() inputProgress {
+	if s := p.sorter; s != nil {
+		return inputProgress{head: s.buffer.oldest(), floor: s.releaseTime, scanned: p.position, run: p.run}
+	}
 	progress := inputProgress{
 		head:    maxTimestamp,
 		floor:   max(p.floor(), p.writersFloor()),

@@ -79,12 +79,7 @@ type splitter struct {
 // addLanes extends the lanes of p to n, including lane 0.
 func (t *Task) addLanes(p *inputPartition, n int) {
 	for len(p.lanes) < n {
-		in := &Input{
-			Topic:          p.queue.Topic,
-			Partition:      p.queue.Partition,
-			inputPartition: p,
-			handler:        p.newHandler(p.queue.Topic),
-		}
+		in := p.newInput()
 		in.lane = lane{index: len(p.lanes), order: p.laneOrder(len(p.lanes)), lastBatch: -1 /* none */}
 		in.writerWatermark = moldau.NoTimestamp
 		if p.source.Internal { // its watermark is the lowest of its lanes, and must be derived again

@@ -27,14 +27,17 @@ func (t *Task) OptionalTime(name string) *moldau.Timestamp {
 
 var errOutOfOrder = errors.New("a lookup has missed an update of its row or has seen a later one, or an aggregate " +
 	"has expired at another time than in a batch job; a partition is out of order, a producer lags, or an operator " +
-	"delays records; make the table Versioned and give its join a Grace, or put SortByTime before the aggregation; " +
+	"delays records; call Builder.SortInputs, or make the table Versioned and give its join a Grace, or put " +
+	"SortByTime before the aggregation; " +
 	"in a backlog, a larger Config.CacheBytes also lets lookups search more of the table's topic")
 
 // OutOfOrder counts a lookup or an update that comes after a later one which it should precede.
-func (d *DropCounters) OutOfOrder() {
+func (d *DropCounters) OutOfOrder() { d.countOutOfOrder(errOutOfOrder) }
+
+func (d *DropCounters) countOutOfOrder(explanation error) {
 	if d.lateOutOfOrder.Add(1) > 1 {
 		return
 	}
-	cause := fmt.Errorf("%s: %w", d.task.describeFirstRecord(), errOutOfOrder)
+	cause := fmt.Errorf("%s: %w", d.task.describeFirstRecord(), explanation)
 	d.task.worker.instance.log("results may be wrong because records are out of order", cause, "operator", d.node)
 }

@@ -155,6 +155,9 @@ func (t *Task) startRound() error {
 	// A bounded run (App.RunToEnd) stops at the offsets where the input ended when it began. If a
 	// new one has begun, syncRun sets these offsets in the inputs.
 	t.syncRun()
+	for _, s := range t.sorters {
+		s.advanceReleaseTime()
+	}
 	if m := &t.merge; len(m.heads) > 0 && !m.heads[0].ready { // restore the heap order first
 		if _, err := t.nextInput(); err != nil {
 			return err
@@ -286,13 +289,14 @@ func (t *Task) renewGrant(head *Input) (awaited *Input) {
 		return nil
 	}
 	latest := t.worker.instance.poller.latest.Load()
-	containsHead := func(c *cut) bool { return head.Offset < c.offsets[head.queue.TopicPartition] }
+	// With sorted input, the bounds of a cut hold for all records.
+	containsHead := func(c *cut) bool { return head.isReleased || head.Offset < c.offsets[head.queue.TopicPartition] }
 	for _, in := range t.merge.empty {
 		if !head.source.Flow.waitsFor(in.source.Flow) {
 			continue
 		}
 		bound, usedCut := in.bound(latest, containsHead)
-		if usedCut != nil { // the bound holds only for the records of that cut
+		if usedCut != nil && !head.isReleased { // the bound holds only for the records of that cut
 			g.offset = min(g.offset, usedCut.offsets[head.queue.TopicPartition])
 		}
 		if key := (mergeKey{bound, in.order}); bound != maxTimestamp && key.less(g.key) {
@@ -332,6 +336,9 @@ func (in *Input) bound(latest *progressSnapshot, accept func(*cut) bool) (best m
 	}
 	if latest == nil {
 		return unknown, nil
+	}
+	if in.isReleased {
+		return in.progress().sortedBound(latest.run), nil
 	}
 	if in.split == nil {
 		return in.unsplitBound(latest, accept)

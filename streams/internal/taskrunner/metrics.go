@@ -170,6 +170,12 @@ func (ft *Fetcher) collect(all *metrics) {
 		all.gauge("buffered_bytes", "Memory of the input records that are fetched but not yet processed.",
 			float64(queuedBytes+takenBytes), q.labels()...)
 	}
+	for _, q := range queues {
+		if q.isSorted {
+			all.gauge("sort_buffer_records", "Number of input records that wait for the watermark in SortInputs.",
+				float64(q.sortedRecords.Load()), q.labels()...)
+		}
+	}
 	all.gauge("tasks", "Number of tasks running on this instance.", float64(len(tasks)))
 }
 

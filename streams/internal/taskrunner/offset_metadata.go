@@ -104,6 +104,9 @@ func maxPartitionBytes(source Source, lanes int) int {
 	if source.Latest {
 		n += entryBytes(initialPartitionsEntry)
 	}
+	if source.Flow.Sort != nil {
+		n += entryBytes(bufferedRecordsEntry) + entryBytes(readTimeEntry)
+	}
 	return n + minProducerBytes
 }
 
@@ -248,6 +251,9 @@ func (p *inputPartition) prepareMetadata(ofTask map[string]*moldau.Timestamp, op
 		// The event time that the partition has reached. All instances combine these times into the
 		// topic's watermark, the lowest timestamp that is still expected from it.
 		p.addClockEntries(all)
+	}
+	if p.sorter != nil {
+		p.sorter.addEntries(all)
 	}
 	p.committedProgress = p.progress() // kept to tell whether there is anything new to commit
 	// Metadata that is too large is packed into a format that Kafka Streams cannot read.

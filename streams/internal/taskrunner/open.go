@@ -52,6 +52,9 @@ func (w *Worker) openTask(t *Task) error {
 			t.seek(in, t.bounds[p])
 		}
 	}
+	if err := t.openSorters(); err != nil {
+		return err
+	}
 	t.openPreviews()      // lets lookups find the updates that are out of order
 	t.connectDetours()    // keeps other inputs from overtaking the records in those topics
 	t.connectWatermarks() // tells each clock and sink which inputs determine its watermark
@@ -79,7 +82,7 @@ func (t *Task) close() error {
 		s.Close()
 	}
 	for _, in := range t.inputs {
-		if in.split != nil || in.preview != nil {
+		if in.split != nil || in.preview != nil || in.sorter != nil {
 			t.worker.instance.bufferedPartitions.Add(-1)
 		}
 		t.worker.instance.fetcher.remove(in.queue)

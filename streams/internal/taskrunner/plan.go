@@ -32,6 +32,8 @@ import (
 type Plan struct {
 	Subs    []Subtopology
 	Globals []Global
+	// SortsInputs is set if the Flow of each input topic has a Sort.
+	SortsInputs bool
 	// Outputs has the Sink of each output topic, which says what the topic's watermark depends on.
 	// The key "" stands for topics that are chosen per record.
 	Outputs map[string]*Sink

@@ -35,6 +35,7 @@ type progressSnapshot struct {
 	upstream         map[string]upstreamProgress // of other applications that write our input
 	writers          map[string]topicWriters     // by input topic, if applications may write it
 	highestEntries   map[int]entries             // by sub-topology, the maximum of each metadata entry
+	sorts            map[int]sortProgress        // by Flow.Group
 	cuts             []cutProgress               // newest first
 	// idleLimits has the idleLimit of each source's group, or NoTimestamp if records for the source
 	// are left in a repartition topic.
@@ -152,9 +153,9 @@ func (s *progressSnapshot) hasOlderWriter() bool {
 }
 
 // publishesProgress reports whether other tasks depend on the progress that the source's tasks
-// commit. They do if it is a repartition topic that is read in timestamp order, or feeds one.
+// commit. They do if it is a repartition topic that is read in timestamp order, or feeds one, or is sorted.
 func (s Source) publishesProgress() bool {
-	return s.Flow.FeedsOrdered || (s.Flow.Ordered && s.Internal)
+	return s.Flow.Sort != nil || s.Flow.FeedsOrdered || (s.Flow.Ordered && s.Internal)
 }
 
 // partitionsOf yields the partitions of the given sources.
@@ -266,9 +267,12 @@ func (c *cutTracker) laneBounds(s *progressSnapshot, run int64) map[*Flow][]mold
 		}
 		bounds[source.Flow] = lanes
 		for _, p := range source.partitions {
-			if source.Internal {
+			switch {
+			case source.Internal:
 				pending[p] = c.pendingRepartitioned(s.partitions[p], upstream)
-			} else {
+			case source.Flow.Sort != nil:
+				pending[p] = s.partitions[p].sortedBound(run)
+			default:
 				pending[p] = c.pendingInput(s.partitions[p], run)
 			}
 		}

@@ -217,6 +217,7 @@ func (pp *progressPoller) poll(ctx context.Context, now func() time.Time) error 
 		snapshot.deriveOpenWatermarks(previous, *config)
 	}
 	pp.holdWatermarksForNewTopics(ctx, previous, snapshot)
+	snapshot.collectSortProgress()
 	snapshot.collectSinkWatermarks(pp.instance.plan)
 	if sink := pp.instance.deadLetterSink; sink != nil {
 		snapshot.collectDeadLetterProgress(sink)

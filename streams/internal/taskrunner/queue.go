@@ -22,11 +22,13 @@ const maxReadAheadBytes = 2 << 20
 // worker drains it, a batch at a time, so the lock is cheap.
 type queue struct {
 	moldau.TopicPartition
-	task TaskID
+	task     TaskID
+	isSorted bool // the partition has a sorter
 	// The task's committed offset and partition time, for metrics.
 	committed, time atomic.Int64
 	waited          atomic.Int64 // nanoseconds for which the task has been waiting for this partition
 	takenBytes      atomic.Int64 // memory of the unprocessed records that the task has taken out
+	sortedRecords   atomic.Int64 // the records in the store of its sorter
 
 	drained      env.Signal        // wakes the fetcher when half of the queue is consumed
 	awaitedEpoch ident.LeaderEpoch // keeps the fetcher from logging a wait for the same leader twice

@@ -218,10 +218,12 @@ func (t *Task) attempt(in *Input, buffered *record.Record) int {
 	return t.retry.attempts[identifyRecord(in, buffered)] + 1
 }
 
-// noteReleased lets the next commit forget the attempts at a buffered record, which may be nil.
-func (t *Task) noteReleased(buffered *record.Record) {
-	if buffered != nil && t.attempt(nil /* input */, buffered) > 1 {
-		t.uncommitted.retried = append(t.uncommitted.retried, identifyRecord(nil /* input */, buffered))
+// noteReleased lets the next commit forget the attempts at a record of a sorted partition, or at a
+// buffered one. The committed offset does not tell whether those are processed. Both may be nil.
+func (t *Task) noteReleased(in *Input, buffered *record.Record) {
+	hasRecord := in != nil || buffered != nil
+	if hasRecord && t.attempt(in, buffered) > 1 {
+		t.uncommitted.retried = append(t.uncommitted.retried, identifyRecord(in, buffered))
 	}
 }
 
@@ -270,7 +272,8 @@ func (t *Task) advanceRetry() {
 // hasProcessed reports whether the commit that has just ended includes a record.
 func (t *Task) hasProcessed(failed failedRecord) bool {
 	hasPassed := func(p *inputPartition) bool {
-		return p.queue.TopicPartition == failed.position.TopicPartition && p.position > failed.position.Offset
+		isItsPartition := p.queue.TopicPartition == failed.position.TopicPartition
+		return isItsPartition && p.sorter == nil && p.position > failed.position.Offset
 	}
 	return slices.ContainsFunc(t.inputs, hasPassed) || slices.Contains(t.uncommitted.retried, failed)
 }

@@ -90,7 +90,8 @@ func (t *Task) followActiveReaders(c *Clock, s *progressSnapshot) {
 		}
 		// The input topics of the source must be idle, and p must have no records left from them.
 		isIdle := s.sourceWatermarks[flow].isIdle() && p.isQuiet(s)
-		if !isIdle {
+		// With sorted input it may still hold records, and it follows the watermark of the table anyway.
+		if !isIdle || t.worker.instance.plan.SortsInputs {
 			lowest = min(lowest, p.currentWatermark())
 		}
 	}

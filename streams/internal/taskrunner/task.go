@@ -46,6 +46,9 @@ type Task struct {
 	wait   inputWait        // how long the task has waited for an empty input
 	sinks  []*sinkWatermark // the watermarks of the outputs
 
+	sorters         []*sorter // of the inputs that have one
+	bufferedInRound int       // the records that they have read; those count as work, but not as processed
+
 	// A detour is a topic through which the task sends records to itself. Results of the same
 	// records (copies) may also return through repartition topics, and must not overtake them. So a
 	// task that has detours numbers its steps, which are its records and commits; see
@@ -262,7 +265,8 @@ func (t *Task) process(limit int, startsRound bool) (failed *Input, n int, err e
 			return nil, n, err
 		}
 		if in == nil {
-			return nil, n, nil
+			err = t.bufferRecords(limit, &n)
+			return nil, n, err
 		}
 		if err := t.advanceToRecord(in); err != nil {
 			return nil, n, err
@@ -304,7 +308,7 @@ func (t *Task) advanceToRecord(in *Input) error {
 		}
 	}
 	// Watermarks start at the input topics, so only their records move a source's time.
-	if !in.source.Internal {
+	if !in.source.Internal && !in.isReleased {
 		t.advanceSource(in)
 	}
 	if !t.mayHaveSuspendedRecords() {
@@ -421,7 +425,7 @@ func (t *Task) RunBuffered(node string, buffered *record.Record, send func()) {
 		return
 	}
 	t.worker.pacer.emitted++ // the pacer sizes the next commit by this count
-	t.noteReleased(buffered)
+	t.noteReleased(nil /* input */, buffered)
 	recordFailure := t.failure
 	outer := t.update
 	t.failure = operatorFailure{}

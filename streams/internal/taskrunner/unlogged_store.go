@@ -45,7 +45,9 @@ func (t *Task) consumedInput() store.ConsumedInput {
 		// has those distances, which count too.
 		progress, _ := decodeProgress(o.Metadata)
 		input.Sum += offsetSum(max(o.Offset, 0), progress) // -1 means no committed offset
-		input.History = max(input.History, store.HistoryID(decodeOffset(o).entries[historyEntry]))
+		committed := decodeOffset(o).entries
+		input.Sum -= moldau.Offset(committed[bufferedRecordsEntry])
+		input.History = max(input.History, store.HistoryID(committed[historyEntry]))
 	}
 	return input
 }
@@ -57,10 +59,13 @@ func (i *Instance) newHistoryID() moldau.Timestamp {
 	return moldau.Timestamp(h.Sum64()>>1 | 1)
 }
 
-// inputOffsetSum returns the sum of the task's input positions.
+// inputOffsetSum returns the sum of the task's input positions, without the records that wait to be sorted.
 func (t *Task) inputOffsetSum() (sum moldau.Offset) {
 	for _, in := range t.inputs {
 		sum += offsetSum(in.position, in.committedProgress)
+	}
+	for _, s := range t.sorters {
+		sum -= moldau.Offset(s.buffer.count)
 	}
 	return sum
 }

@@ -55,6 +55,9 @@ func (t *Task) reportWait(processed int) {
 		} else if p.preview != nil {
 			p.queue.takenBytes.Store(int64(p.preview.bytes()))
 		}
+		if p.sorter != nil {
+			p.queue.sortedRecords.Store(p.sorter.buffer.count)
+		}
 	}
 	if awaited != nil && waited >= w.logAfter {
 		w.logAfter = 2 * waited

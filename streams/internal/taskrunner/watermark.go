@@ -178,6 +178,9 @@ func (t *Task) mayHaveSuspendedRecords() bool { return len(t.drainers) > 0 }
 
 // currentWatermark returns the lowest timestamp that is still expected from the partition.
 func (p *inputPartition) currentWatermark() moldau.Timestamp {
+	if p.sorter != nil {
+		return p.sorter.watermark()
+	}
 	// Records that name no writer have no watermark, and a merge by timestamp lets others overtake them.
 	if p.split != nil && p.source.Flow.Ordered && p.hasUnnamedRecords() {
 		return moldau.NoTimestamp

@@ -61,6 +61,9 @@ func (i *Instance) Watermarks() []OperatorWatermark {
 // reportWatermarks makes the task's watermarks visible to Instance.Watermarks.
 func (t *Task) reportWatermarks(s *progressSnapshot) {
 	var all []OperatorWatermark
+	for _, sorter := range t.sorters {
+		all = append(all, sorter.status(s))
+	}
 	for _, c := range t.clocks {
 		name := c.reportedName()
 		isReported := slices.ContainsFunc(all, func(w OperatorWatermark) bool { return w.Operator == name })
@@ -96,6 +99,9 @@ func watermarkEntries(operator string) (timeName, heldByName string) {
 // fitWatermarkEntries reserves room for the entries that setWatermarkEntries adds later, if there
 // is any. The budget remembers the result.
 func (t *Task) fitWatermarkEntries() {
+	for _, s := range t.sorters {
+		t.budget.reserveOptional(watermarkEntries(s.Store))
+	}
 	for _, c := range t.clocks {
 		t.budget.reserveOptional(watermarkEntries(c.reportedName()))
 	}

@@ -231,7 +231,8 @@ func (w *Worker) runRounds() (busy bool, err error) {
 		w.nextTask++
 		w.activity.enter(t)
 		n, err := t.runRound()
-		t.processed.Add(int64(n))
+		t.processed.Add(int64(n - t.bufferedInRound))
+		t.bufferedInRound = 0
 		t.uncommitted.records += n
 		w.pacer.records += n
 		// The budget limits the records per commit, for example during a retry or a search for a

@@ -1,0 +1,241 @@
+package batchtest
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/internal/cluster/memory"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// sortedCopy returns a topology that writes the topics in and other to one partition of out.
+func sortedCopy(grace time.Duration) *streams.Builder {
+	b := streams.NewBuilder().SortInputs(grace)
+	merged := textSource(b, "in").Merge(textSource(b, "other"))
+	merged.To("out").WithPartitioner(func(string, int) int { return 0 })
+	return b
+}
+
+// expectMinutes checks the timestamps of the output, in its order.
+func (r textRun) expectMinutes(want ...int) {
+	r.t.Helper()
+	var got []int
+	for _, one := range r.read("out") {
+		got = append(got, int(time.UnixMilli(int64(one.Timestamp)).Sub(minute(0)).Minutes()))
+	}
+	if !slices.Equal(got, want) {
+		r.t.Errorf("got the minutes %v, want %v", got, want)
+	}
+}
+
+// Some records have no key or no value, and many are late. Instances crash and move their tasks.
+func TestSortInputsKeepsEachRecord(t *testing.T) {
+	t.Parallel()
+	describe := func(r record.Record) string {
+		return fmt.Sprintf("%06d %#v %#v %#v", int64(r.Timestamp), r.Key, r.Value, r.Headers[0])
+	}
+	for seed := range 5 * *scenarioSeeds {
+		r := newTextRun(t, 2)
+		r.Rand = rand.New(rand.NewPCG(seed, 0))
+		config := textConfig()
+		config.CommitInterval *= time.Duration(seed % 2)
+		r.start(2, build(t, sortedCopy(millis(5))).Plan(), config)
+		choices := [][]byte{nil, {}, []byte("a")}
+		var want, got []string
+		for n := range 100 {
+			one := record.Record{
+				Key:       choices[r.IntN(len(choices))],
+				Value:     choices[r.IntN(len(choices))],
+				Timestamp: moldau.Timestamp(1000 + n - r.IntN(60)),
+				Headers:   []moldau.Header{{Key: fmt.Append(nil, n), Value: choices[r.IntN(len(choices))]}},
+			}
+			r.sendTo([]string{"in", "other"}[n%2], r.Int32N(2), one)
+			want = append(want, describe(one))
+			if r.IntN(5) == 0 {
+				r.takeRandomStep()
+			}
+		}
+		r.settle()
+		r.runBounded(false /* keepOpen */)
+		for _, one := range r.read("out") {
+			got = append(got, describe(one))
+		}
+		slices.Sort(got)
+		slices.Sort(want)
+		if !slices.Equal(got, want) {
+			t.Fatalf("seed %d: got the records\n%q, want\n%q", seed, got, want)
+		}
+	}
+}
+
+func TestSortedTopologiesCatchUpRepeatedly(t *testing.T) {
+	t.Parallel()
+	for seed := range 2 * *scenarioSeeds {
+		g := generate(seed, scenario{sorted: true, lagging: true, jitter: true, outliers: 1})
+		r := textRun{&generatedRun{generator: g, t: t, cluster: memory.New()}}
+		config := textConfig()
+		config.CacheBytes = int64(seed%2) * 2000
+		r.start(1+int(seed%3), build(t, g.b).Plan(), config)
+		for input := range slices.Chunk(g.input, 1+len(g.input)/4) {
+			for _, e := range input {
+				r.send(e)
+			}
+			r.runBounded(true /* keepOpen */)
+		}
+		r.runBounded(false /* keepOpen */)
+		if err := g.compare(true, r.read); err != nil {
+			t.Errorf("seed %d, %v\n%v", seed, g, err)
+		}
+		r.expectLate(0)
+	}
+}
+
+func TestSortInputsCountsALateRecordAfterARestart(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	r.start(1, build(t, sortedCopy(time.Minute)).Plan(), textConfig())
+	r.putBacklog(5, 4, 6, 7)
+	r.settle()
+	r.expectMinutes()
+	if status := r.instances[0].runner.Watermarks()[0]; status.HeldBy.Topic != "other" {
+		t.Errorf("the status is %+v, want the topic other to hold the watermark", status)
+	}
+	r.advance(idleTimeout)
+	r.expectMinutes(4, 5, 6)
+	r.putBacklog(1, 6)
+	r.expectRestart()
+	r.expectMinutes(4, 5, 6, 1, 6)
+	r.expectLate(1)
+}
+
+func TestSortInputsCanBeAddedAndRemoved(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	deploy := func(b *streams.Builder) { r.instances[0].plan = build(t, b).Plan() }
+	r.start(1, build(t, forwarding(false)).Plan(), textConfig())
+	var want []int
+	for m := 0; m < 20; m += 10 {
+		r.putBacklog(m + 1)
+		r.settle()
+		deploy(forwarding(false).SortInputs(time.Hour))
+		r.putBacklog(m+3, m+2)
+		r.expectRestart()
+		deploy(forwarding(false))
+		r.expectRefusal("still holds 2 records")
+		r.accept()
+		r.expectRefusal("still holds 2 records")
+		deploy(forwarding(false).SortInputs(time.Minute))
+		r.instances[0].config.AdvanceWhenIdle = true
+		r.expectRestart()
+		r.advance(3 * time.Minute)
+		deploy(forwarding(false))
+		r.expectRestart()
+		want = append(want, m+1, m+2, m+3)
+		r.expectMinutes(want...)
+	}
+}
+
+// The partitions end at different times, and one timeout must cover them all.
+func TestSortedBacklogIsReadInStep(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 4)
+	for p := range 4 {
+		for m := range 100 * (p + 1) {
+			r.put("in", p, minute(m), "a")
+		}
+	}
+	config := textConfig()
+	config.CacheBytes = 20_000
+	r.start(1, build(t, sortedCopy(0)).Plan(), config)
+	r.settle()
+	if buffered := r.metricTotal("sort_buffer_records"); buffered == 0 || buffered > 100 {
+		t.Errorf("%d of 1,000 records are buffered while a partition holds the watermark, want a few", buffered)
+	}
+	r.advance(idleTimeout)
+	if got := len(r.read("out")); got != 1000 {
+		t.Errorf("got %d of 1,000 records", got)
+	}
+}
+
+func TestSortedRecordsAreRetriedAndSkipped(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	b := streams.NewBuilder().SortInputs(10 * time.Minute)
+	panicOnBad := func(_, word string) {
+		if word == "bad" {
+			panic(word)
+		}
+	}
+	textSource(b, "in").Peek(panicOnBad).To("out")
+	var skipped []moldau.Offset
+	config := textConfig()
+	config.OnFailure = func(f taskrunner.Failure) taskrunner.FailureAction {
+		if f.Attempt >= 3 {
+			skipped = append(skipped, f.In.Offset)
+		}
+		return taskrunner.FailureAction{Retry: f.Attempt < 3, Skip: true}
+	}
+	r.start(1, build(t, b).Plan(), config)
+	for n, word := range []string{"a", "bad", "bad", "a"} {
+		r.put("in", 0, minute(4-n), word)
+	}
+	r.runBounded(false /* keepOpen */)
+	r.expectMinutes(1, 4)
+	if !slices.Equal(slices.Compact(skipped), []moldau.Offset{2, 1}) {
+		t.Errorf("skipped the offsets %v, want 2 and 1", skipped)
+	}
+}
+
+func TestRecordThatCannotBeSortedFails(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	config := textConfig()
+	config.OnFailure = func(taskrunner.Failure) taskrunner.FailureAction {
+		return taskrunner.FailureAction{Skip: true, DeadLetter: "out"}
+	}
+	r.start(1, build(t, sortedCopy(time.Hour)).Plan(), config)
+	r.settle()
+	r.instances[0].rejects = func(topic string) bool { return strings.HasSuffix(topic, "-sorted-changelog") }
+	r.putBacklog(3, 2, 1)
+	r.settle()
+	r.expectMinutes(3, 2, 1)
+}
+
+func TestSortedTombstoneFollowsItsRow(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	b := streams.NewBuilder().SortInputs(time.Hour)
+	extract := func(_, word string) time.Time { return minute(len(word)) }
+	textSource(b, "in").WithTimestampExtractor(extract).To("out")
+	r.start(1, build(t, b).Plan(), textConfig())
+	r.put("in", 0, minute(0), "row")
+	r.settle()
+	r.sendTo("in", 0, record.Record{Key: []byte("row")})
+	r.runBounded(false /* keepOpen */)
+	r.expectMinutes(3, 3)
+}
+
+func TestSortInputsRejectsWhatItCannotSort(t *testing.T) {
+	t.Parallel()
+	topology := build(t, sortedCopy(0))
+	for _, config := range []streams.Config{{ArrivalOrder: true}, {Guarantee: streams.AtLeastOnce}} {
+		config.ApplicationID = application
+		config.Brokers = []string{"localhost:1"}
+		if _, err := streams.New(topology, config); !strings.Contains(fmt.Sprint(err), "SortInputs") {
+			t.Errorf("New returns %v for %+v", err, config)
+		}
+	}
+	b := streams.NewBuilder().SortInputs(0)
+	streams.SourcePattern(b, "in.*", serde.String, serde.String)
+	if _, err := b.Build(); !strings.Contains(fmt.Sprint(err), "does not support the pattern") {
+		t.Errorf("Build returns %v for a pattern", err)
+	}
+}

@@ -1,0 +1,252 @@
+package taskrunner
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"slices"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
+)
+
+// sortBuffer is a queue of input records in a store, ordered by event time and then by offset. A
+// record can be read once it is committed.
+type sortBuffer struct {
+	store *Store
+	now   func() moldau.Timestamp // the wall clock
+	count int64                   // of the records, including the uncommitted ones
+
+	// The changes since the last commit.
+	added       []sortRow
+	oldestAdded moldau.Timestamp
+	removed     []sortKey
+
+	from        sortKey   // reading continues here
+	loaded      []sortRow // the first committed rows from there
+	isExhausted bool      // no committed row follows those
+	// taken is the row that was read last. It stays in the store until its removal is committed.
+	taken   sortKey
+	isTaken bool    // it has yet to be removed
+	skipped sortKey // a taken row that reading passes again, because an older one was added
+}
+
+// sortKey has the event time and the offset of a record, in big-endian byte order.
+type sortKey [16]byte
+
+type sortRow struct {
+	key   sortKey
+	value []byte
+}
+
+func newSortKey(at moldau.Timestamp, offset moldau.Offset) (key sortKey) {
+	binary.BigEndian.PutUint64(key[:8], uint64(at))
+	binary.BigEndian.PutUint64(key[8:], uint64(offset))
+	return key
+}
+
+// noSortKey returns a key that no record has.
+func noSortKey() sortKey { return newSortKey(moldau.NoTimestamp, -1) }
+
+func (k sortKey) time() moldau.Timestamp { return moldau.Timestamp(binary.BigEndian.Uint64(k[:8])) }
+
+func (k sortKey) offset() moldau.Offset { return moldau.Offset(binary.BigEndian.Uint64(k[8:])) }
+
+func (k sortKey) compare(other sortKey) int { return bytes.Compare(k[:], other[:]) }
+
+func newSortBuffer(store *Store, now func() moldau.Timestamp) *sortBuffer {
+	return &sortBuffer{store: store, now: now, oldestAdded: maxTimestamp, skipped: noSortKey()}
+}
+
+// recount sets b.count from the store.
+func (b *sortBuffer) recount() error {
+	b.count = 0
+	return b.store.Each(nil /* low */, nil /* high */, func(_, _ []byte, _ moldau.Timestamp) (bool, error) {
+		b.count++
+		return true, nil
+	})
+}
+
+// sortRowOverhead estimates the memory of a row besides its value.
+const sortRowOverhead = 64
+
+// add copies r, whose event time is at, and returns the memory of the copy in bytes.
+func (b *sortBuffer) add(r *record.Record, at moldau.Timestamp) int {
+	row := sortRow{key: newSortKey(at, r.Offset), value: encodeSortedRecord(r)}
+	b.added = append(b.added, row)
+	b.oldestAdded = min(b.oldestAdded, at)
+	b.count++
+	size := sortRowOverhead + len(row.value)
+	b.store.TrackWriteOnce(size)
+	return size
+}
+
+// oldest returns a lower bound on the times of the records, or maxTimestamp if there are none. It is
+// exact after load.
+func (b *sortBuffer) oldest() moldau.Timestamp {
+	oldest := b.oldestAdded
+	if b.isTaken {
+		oldest = min(oldest, b.taken.time())
+	}
+	if len(b.loaded) > 0 {
+		return min(oldest, b.loaded[0].key.time(), maxMergeTime)
+	}
+	if !b.isExhausted {
+		return min(oldest, b.from.time())
+	}
+	return oldest
+}
+
+const maxLoadedBytes = 32 << 10
+
+// load reads the next rows up to the time last, and one more, unless some are loaded.
+func (b *sortBuffer) load(last moldau.Timestamp) error {
+	if len(b.loaded) > 0 || b.isExhausted {
+		return nil
+	}
+	size := 0
+	b.isExhausted = true
+	return b.store.Each(b.from[:], nil /* high */, func(key, value []byte, _ moldau.Timestamp) (bool, error) {
+		if len(key) != len(sortKey{}) {
+			return false, b.store.DecodeError(errInvalidSortRow)
+		}
+		row := sortRow{key: sortKey(key), value: slices.Clone(value)}
+		if row.key == b.skipped {
+			return true, nil
+		}
+		b.loaded = append(b.loaded, row)
+		size += sortRowOverhead + len(value)
+		wantsMore := size < maxLoadedBytes && row.key.time() <= last
+		b.isExhausted = wantsMore
+		return wantsMore, nil
+	})
+}
+
+// take reads the oldest committed record into r, unless it is after the time last. The previous one
+// must have been removed.
+func (b *sortBuffer) take(last moldau.Timestamp, r *record.Record) (ok bool, err error) {
+	if err := b.load(last); err != nil {
+		return false, err
+	}
+	if len(b.loaded) == 0 {
+		// Records that were read again after the offsets were moved back have been counted twice.
+		b.count = int64(len(b.added))
+		return false, nil
+	}
+	row := b.loaded[0]
+	if row.key.time() > last {
+		return false, nil
+	}
+	b.loaded = b.loaded[1:]
+	b.from = newSortKey(row.key.time(), row.key.offset()+1)
+	b.taken = row.key
+	b.isTaken = true
+	if !decodeSortedRecord(row.value, r) {
+		return false, b.store.DecodeError(errInvalidSortRow)
+	}
+	r.Offset = row.key.offset()
+	return true, nil
+}
+
+// removeTaken removes the record that take has returned last.
+func (b *sortBuffer) removeTaken() {
+	b.removed = append(b.removed, b.taken)
+	b.isTaken = false
+	b.count--
+}
+
+// Emit, Save and Committed are the steps of a commit.
+func (b *sortBuffer) Emit() {}
+
+func (b *sortBuffer) Save() error {
+	// A broker may reject the event time of an outlier, so the changelog has the wall-clock time.
+	now := b.now()
+	for n := range b.removed {
+		b.store.Delete(b.removed[n][:], now)
+	}
+	slices.SortFunc(b.added, func(x, y sortRow) int { return x.key.compare(y.key) })
+	for n := range b.added {
+		b.store.Set(b.added[n].key[:], b.added[n].value, now)
+	}
+	return nil
+}
+
+func (b *sortBuffer) Committed() {
+	b.removed = nil
+	if len(b.added) == 0 {
+		return
+	}
+	first := b.added[0].key
+	if len(b.loaded) > 0 {
+		b.from = b.loaded[0].key
+	} else if b.isExhausted {
+		b.from = first
+	}
+	if first.compare(b.from) < 0 {
+		b.from = first
+	}
+	b.skipped = noSortKey()
+	if b.isTaken {
+		b.skipped = b.taken
+	}
+	b.loaded = nil
+	b.isExhausted = false
+	b.added = nil
+	b.oldestAdded = maxTimestamp
+}
+
+var errInvalidSortRow = errors.New("the row is not a buffered input record")
+
+// encodeSortedRecord returns the timestamp that r has in its topic, as a varint, and then a field for
+// its key, its value, and the key and the value of each header.
+func encodeSortedRecord(r *record.Record) []byte {
+	b := make([]byte, 0, 2*binary.MaxVarintLen64+len(r.Key)+len(r.Value))
+	b = binary.AppendVarint(b, int64(r.Timestamp))
+	b = appendSortField(b, r.Key)
+	b = appendSortField(b, r.Value)
+	for _, h := range r.Headers {
+		b = appendSortField(b, h.Key)
+		b = appendSortField(b, h.Value)
+	}
+	return b
+}
+
+// appendSortField appends the length of a field as a varint, or -1 for null, and its bytes.
+func appendSortField(b, field []byte) []byte {
+	if field == nil {
+		return binary.AppendVarint(b, -1)
+	}
+	b = binary.AppendVarint(b, int64(len(field)))
+	return append(b, field...)
+}
+
+// decodeSortedRecord reports whether b is valid. r then shares its memory.
+func decodeSortedRecord(b []byte, r *record.Record) bool {
+	timestamp, size := binary.Varint(b)
+	if size <= 0 {
+		return false
+	}
+	b = b[size:]
+	*r = record.Record{Timestamp: moldau.Timestamp(timestamp)}
+	isValid := cutSortField(&b, &r.Key) && cutSortField(&b, &r.Value)
+	for isValid && len(b) > 0 {
+		var h moldau.Header
+		isValid = cutSortField(&b, &h.Key) && cutSortField(&b, &h.Value)
+		r.Headers = append(r.Headers, h)
+	}
+	return isValid
+}
+
+// cutSortField moves the first field of b to field, and reports whether it is valid.
+func cutSortField(b, field *[]byte) bool {
+	length, size := binary.Varint(*b)
+	if size <= 0 || length < -1 || length > int64(len(*b)-size) {
+		return false
+	}
+	*b = (*b)[size:]
+	if length >= 0 {
+		*field = (*b)[:length:length]
+		*b = (*b)[length:]
+	}
+	return true
+}

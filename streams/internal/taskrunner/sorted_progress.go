@@ -1,0 +1,79 @@
+package taskrunner
+
+import (
+	"github.com/moldau/moldau"
+)
+
+// This file has what tasks know about the sorted partitions of others; see sorted_input.go.
+//
+// At the end of App.CatchUp, all partitions of a group must have the same release time. Otherwise the
+// next run would release older records than this one has processed. Instances may disagree on the
+// watermark, so each partition commits the stage releasing, after which it only follows the others.
+// The highest release time is final when all have done so.
+
+// sortProgress is the state of the sorted partitions of one Flow.Group in a snapshot.
+type sortProgress struct {
+	releaseTime moldau.Timestamp // the highest one
+	isFinal     bool             // it no longer advances in the bounded run
+}
+
+// collectSortProgress sets s.sorts.
+func (s *progressSnapshot) collectSortProgress() {
+	s.sorts = make(map[int]sortProgress)
+	for id, source := range s.inputPartitions() {
+		if source.Sort == nil {
+			continue
+		}
+		progress, ok := s.sorts[source.Group]
+		if !ok {
+			progress = sortProgress{releaseTime: moldau.NoTimestamp, isFinal: true}
+		}
+		p := s.partitions[id]
+		if p.isSorted() {
+			progress.releaseTime = max(progress.releaseTime, p.floor)
+		}
+		progress.isFinal = progress.isFinal && p.run.number == s.run && p.run.stage != reading
+		s.sorts[source.Group] = progress
+	}
+}
+
+// isSorted reports whether the task that has committed the offset sorts the partition.
+func (p partitionProgress) isSorted() bool {
+	_, ok := p.entries[bufferedRecordsEntry]
+	return ok
+}
+
+// releaseTime returns the time before which the records of the group are due.
+func (g groupProgress) releaseTime(grace moldau.Timestamp) moldau.Timestamp {
+	at := g.watermark - grace
+	switch {
+	case at < 0:
+		return moldau.NoTimestamp
+	case g.isIdle(): // no further record with that timestamp is expected
+		return at + 1
+	}
+	return at
+}
+
+// releasesAll reports whether all records of a sorted partition are due, because App.RunToEnd has read
+// all input of its group.
+func (r runState) releasesAll() bool { return r.stage != reading && !keepsWindowsOpen(r.number) }
+
+// sortedBound returns the lowest timestamp that a sorted partition may still deliver in the given
+// bounded run, or for run 0 at all.
+func (p inputProgress) sortedBound(run int64) moldau.Timestamp {
+	isInRun := run != 0 && p.run.number == run
+	switch {
+	case isInRun && p.run.stage.hasReached(awaitingLookups):
+		return maxTimestamp
+	case isInRun && p.run.releasesAll():
+		return p.head
+	}
+	return min(p.head, p.floor)
+}
+
+// isDrained reports whether the partition has delivered all records that are due in the bounded run.
+func (s *sorter) isDrained(latest *progressSnapshot) bool {
+	group := latest.sorts[s.reader.source.Flow.Group]
+	return group.isFinal && s.releaseTime >= group.releaseTime && !s.hasDueRecord()
+}
