@@ -1,6 +1,7 @@
 package taskrunner
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -50,7 +51,9 @@ import (
 // (KIP-447), so it cannot commit work for tasks that have moved.
 //
 // Without Config.ExactlyOnce the steps are the same but there is no transaction. Records that were
-// produced before a failure stay visible, and processing is at-least-once.
+// produced before a failure stay visible, and processing is at-least-once. A store may record that its
+// operator has emitted something, which it then never emits again. Step 1 therefore writes the output
+// first and then the changelogs, downstream first, and waits for the brokers in between.
 func (w *Worker) commit() error {
 	// Note in the offset metadata which input topics have an offset for every partition, so that a
 	// later run can tell if offsets were deleted.
@@ -149,7 +152,6 @@ func (w *Worker) needsCommit() (needed bool) {
 }
 
 // flushCaches emits the buffered updates of all store caches and then writes their dirty entries.
-// Stores are written in the order of their keys in the engine, so that the batch needs no sorting.
 func (w *Worker) flushCaches() error {
 	// The pacer lowers the number of records per commit if emitting takes too long.
 	err := w.pacer.paceEmit(func() (total time.Duration, err error) {
@@ -170,15 +172,31 @@ func (w *Worker) flushCaches() error {
 		for _, t := range w.tasks {
 			w.caches = append(w.caches, t.caches...)
 		}
-		slices.SortFunc(w.caches, func(a, b registeredCache) int { return a.store.Compare(b.store) })
+		slices.SortFunc(w.caches, w.compareSaveOrder)
 	}
-	for _, cache := range w.caches {
+	for n, cache := range w.caches {
+		startsOperator := n == 0 || cache.order != w.caches[n-1].order
+		if startsOperator && !w.instance.config.ExactlyOnce {
+			w.activity.enter(nil)
+			if err := w.flush(); err != nil {
+				return err
+			}
+		}
 		w.activity.enter(cache.task)
 		if err := Try(cache.Save); err != nil {
 			return &storeCommitError{cache.task, cache.store.Spec().Name, err}
 		}
 	}
 	return nil
+}
+
+// compareSaveOrder puts the stores in the order of their keys in the engine, so that the batch needs no
+// sorting. Without a transaction, downstream stores must come first.
+func (w *Worker) compareSaveOrder(a, b registeredCache) int {
+	if !w.instance.config.ExactlyOnce && a.order != b.order {
+		return cmp.Compare(b.order, a.order)
+	}
+	return a.store.Compare(b.store)
 }
 
 // committingMember returns the group member on whose behalf offsets are committed. It uses the
