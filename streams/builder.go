@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"reflect"
 	"runtime"
 	"slices"
 	"strings"
@@ -21,6 +22,7 @@ type Builder struct {
 	nextNameIndex    int              // the number in the next generated name
 	generated        map[string]bool  // the numbered default names, such as KSTREAM-MAP-0000000001
 	defaultJSON      bool
+	recordTypes      []reflect.Type // of the keys and values of all streams and tables
 	errs             []error
 	deferred         []deferredStep
 	position         string // "file:line: " of the deferred step that is running

@@ -156,7 +156,8 @@ func (g *flowGraph) whyImpossible(d *detour) string {
 	}
 	if lost, method := d.findLostType(); lost != nil {
 		return fmt.Sprintf("the input of %s has no serde that is known to restore all of a %v: declare one with %s; "+
-			"serde.JSON will do unless the type has interfaces or fields that JSON omits", d.to.name, lost, method)
+			"serde.JSON will do unless the type has fields that JSON omits, or interfaces with methods or in a key",
+			d.to.name, lost, method)
 	}
 	return whyInvalidTopic(detourGroup{d}.topic())
 }

@@ -60,12 +60,13 @@ func (s Stream[K, V]) detourOfLastChild() *detour {
 		switch {
 		case keys == nil || !survivesRoundTrip(keys, isKeySerdeDeclared):
 			return reflect.TypeFor[K](), "WithKeySerde"
-		case values == nil || !survivesRoundTrip(values, isValueSerdeDeclared):
+		case detourValueSerde(b, values, isValueSerdeDeclared) == nil:
 			return reflect.TypeFor[V](), "WithValueSerde"
 		}
 		return nil, ""
 	}
 	d.route = func(sink, source *node, isShared bool) sourceOpener {
+		values := detourValueSerde(b, values, isValueSerdeDeclared)
 		// The operator becomes a child of source. In its old place, a handler writes to the topic.
 		// Both share one instance of the operator per task.
 		openOperator := oncePerTask(sink, out.children[child])

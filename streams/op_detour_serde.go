@@ -14,6 +14,7 @@ import (
 
 	"github.com/moldau/moldau/streams/internal/deepcopy"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
+	"github.com/moldau/moldau/streams/internal/typedjson"
 	"github.com/moldau/moldau/streams/serde"
 )
 
@@ -90,6 +91,24 @@ func (s *locationRestoringSerde[T]) Decode(b []byte) (T, error) {
 	return *restored, err
 }
 
+// addRecordTypes lets the detours restore K, V and the types in them when an interface holds one.
+func addRecordTypes[K, V any](b *Builder) {
+	b.recordTypes = append(b.recordTypes, reflect.TypeFor[K](), reflect.TypeFor[V]())
+}
+
+// detourValueSerde returns the serde with which a detour carries the values of s, or nil if none
+// can be expected to keep them. s may be nil. It must not be called before Build.
+func detourValueSerde[V any](b *Builder, s serde.Serde[V], isDeclared bool) serde.Serde[V] {
+	if s == nil || survivesRoundTrip(s, isDeclared) {
+		return s
+	}
+	check := jsonRoundTrip{trustsMarshalers: isDeclared, hasDynamicTypes: true, seen: make(map[jsonVisit]bool)}
+	if s != serde.JSON[V]() || !check.keeps(reflect.TypeFor[V](), false /* isAddressable */) {
+		return nil
+	}
+	return typedjson.Serde[V]{Types: typedjson.NewTypes(b.recordTypes)}
+}
+
 // survivesRoundTrip reports whether values can be expected to survive a round trip through s.
 // isDeclared is set if the user has chosen s for the stream, and not just JSON as the default.
 func survivesRoundTrip[T any](s serde.Serde[T], isDeclared bool) bool {
@@ -125,6 +144,7 @@ func emptyValue[T any]() (v T) {
 type jsonRoundTrip struct {
 	// trustsMarshalers accepts the types that encode and decode themselves. They may lose data.
 	trustsMarshalers bool
+	hasDynamicTypes  bool               // package typedjson encodes the values
 	seen             map[jsonVisit]bool // ends the recursion of a recursive type
 }
 
@@ -152,8 +172,10 @@ func (j jsonRoundTrip) keeps(t reflect.Type, isAddressable bool) bool {
 		return isTrusted && encodesItself && decodesItself
 	}
 	switch t.Kind() {
-	case reflect.Pointer, reflect.Slice:
+	case reflect.Pointer:
 		return j.keeps(t.Elem(), true /* isAddressable */)
+	case reflect.Slice:
+		return j.keepsDynamicType(t.Elem()) || j.keeps(t.Elem(), true /* isAddressable */)
 	case reflect.Array:
 		return j.keeps(t.Elem(), isAddressable)
 	case reflect.Map:
@@ -164,13 +186,21 @@ func (j jsonRoundTrip) keeps(t reflect.Type, isAddressable bool) bool {
 			return false
 		}
 		keepsKeys := isJSONMapKey(t.Key()) && j.keeps(t.Key(), false /* isAddressable */)
-		return keepsKeys && j.keeps(t.Elem(), false /* isAddressable */)
+		keepsValues := j.keepsDynamicType(t.Elem()) || j.keeps(t.Elem(), false /* isAddressable */)
+		return keepsKeys && keepsValues
 	case reflect.Struct:
 		return j.keepsFields(t, isAddressable, make(map[string]bool))
-	case reflect.Interface, reflect.Func, reflect.Chan, reflect.Complex64, reflect.Complex128, reflect.UnsafePointer:
+	case reflect.Interface:
+		// Outside of a map or a slice, it often holds a type that was never meant to be encoded.
+		return j.trustsMarshalers && j.keepsDynamicType(t)
+	case reflect.Func, reflect.Chan, reflect.Complex64, reflect.Complex128, reflect.UnsafePointer:
 		return false
 	}
 	return true
+}
+
+func (j jsonRoundTrip) keepsDynamicType(t reflect.Type) bool {
+	return j.hasDynamicTypes && t.Kind() == reflect.Interface && t.NumMethod() == 0
 }
 
 // isLosslessStandardType reports whether t is a type with marshalers whose values a detour keeps. Among

@@ -29,6 +29,7 @@ func (s Stream[K, V]) WithValueSerde(values serde.Serde[V]) Stream[K, V] {
 func newStream[K, V any](
 	b *Builder, n *node, keys serde.Serde[K], values serde.Serde[V], repartitionRequired bool,
 ) Stream[K, V] {
+	addRecordTypes[K, V](b)
 	n.rekeyed = repartitionRequired // its keys then need not match the partitions of its input
 	return Stream[K, V]{
 		b:                   b,

@@ -79,6 +79,7 @@ func newAuxiliaryStore(name string, writer *node) *storeSpec {
 }
 
 func newTable[K, V any](b *Builder, n *node, keys serde.Serde[K], values serde.Serde[V], s *storeSpec) Table[K, V] {
+	addRecordTypes[K, V](b)
 	n.isTable = true
 	keys = serdeOrDefault(b, keys)
 	values = serdeOrDefault(b, values)

@@ -48,7 +48,7 @@ func TestNoDetourThatChangesValues(t *testing.T) {
 		Name  string
 		count int
 	}
-	type dynamic struct{ Fields map[string]any }
+	type dynamic struct{ Payload any }
 	type standard struct {
 		At     *time.Time
 		From   netip.Addr
@@ -64,6 +64,7 @@ func TestNoDetourThatChangesValues(t *testing.T) {
 		"a field tagged -":        hasDetourFor[omitted](t, nil),
 		"an unexported field":     hasDetourFor(t, serde.JSON[unexported]()),
 		"an interface":            hasDetourFor[dynamic](t, nil),
+		"interfaces with methods": hasDetourFor(t, serde.JSON[[]error]()),
 		"times as map keys":       hasDetourFor[map[time.Time]int](t, nil),
 		"raw JSON":                hasDetourFor[json.RawMessage](t, nil),
 		"a shadowed field":        hasDetourFor[shadowed](t, nil),
@@ -76,6 +77,9 @@ func TestNoDetourThatChangesValues(t *testing.T) {
 	}
 	if !hasDetourFor[plain](t, nil) || !hasDetourFor[standard](t, nil) {
 		t.Error("a plain struct, or one with standard types, gets no detour")
+	}
+	if !hasDetourFor(t, serde.JSON[dynamic]()) {
+		t.Error("a struct with an interface gets no detour although JSON is declared for it")
 	}
 	unreachable := func([]byte, int64) ([]byte, error) { return nil, serde.ErrTemporary }
 	if !hasDetourFor(t, serde.Of(unreachable, serde.Int64.Decode)) {

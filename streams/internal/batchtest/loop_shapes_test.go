@@ -78,7 +78,7 @@ func loopShapes() map[string]loopShape {
 	return map[string]loopShape{
 		"own sums":                 {build: enrichByOwnSums},
 		"values with a time":       {build: enrichAs[payment]},
-		"values with an interface": {build: enrichAs[map[string]any], cause: "WithValueSerde"},
+		"values with an interface": {build: enrichAs[map[string]any]},
 		"own balances":             {build: func(s valueStream) valueStream { return enrich(s, balancesOf(s)) }},
 		"own balances before a processor": {
 			build: func(s valueStream) valueStream { return inProcessor(enrich(s, balancesOf(s)), "score") },
