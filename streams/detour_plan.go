@@ -142,6 +142,9 @@ func (b *Builder) possibleDetours() []*detour {
 func (g *flowGraph) offeredDetours() (offered []*detour) {
 	takingTurns := filterNodes(g.sources, g.takesTurns)
 	for _, n := range g.nodes {
+		if n.otherSide != nil && !g.joinsOwnResults(n) {
+			continue
+		}
 		if slices.ContainsFunc(takingTurns, func(source *node) bool { return g.subOf[source] == g.subOf[n] }) {
 			offered = append(offered, n.offeredDetours...)
 		}
@@ -153,6 +156,11 @@ func (g *flowGraph) offeredDetours() (offered []*detour) {
 func (g *flowGraph) whyImpossible(d *detour) string {
 	if g.separatesUpdatesFromLookup(d) {
 		return "the input of " + d.to.name + " has the updates of an expiring or suppressed table, and looks it up"
+	}
+	if d.to.sideStore != nil {
+		if reader := g.readerAheadOfJoin(d.to); reader != nil {
+			return reader.name + " needs a table to agree with its join" + joinCopyRemedy(d.from)
+		}
 	}
 	if lost, method := d.findLostType(); lost != nil {
 		return fmt.Sprintf("the input of %s has no serde that is known to restore all of a %v: declare one with %s; "+

@@ -24,9 +24,14 @@ type detour struct {
 	findLostType func() (lost reflect.Type, method string)
 	// boundKeys and boundValues are the serdes if they depend on their topic, and otherwise nil.
 	boundKeys, boundValues any
-	// route makes the records of the edge pass sink and source, and returns what reads them from the
-	// topic. isShared says that other detours use the topic too.
-	route func(sink, source *node, isShared bool) sourceOpener
+	// route makes the records of the edge pass the topic, and returns what reads them from it.
+	route func(detourEnds) sourceOpener
+}
+
+// detourEnds has the nodes that write and read the topic of a detour.
+type detourEnds struct {
+	sink, source *node
+	isShared     bool // other detours use the topic too
 }
 
 // addOrderSensitiveChild is like addChild for an operator whose result can depend on the order
@@ -45,51 +50,75 @@ func (s Stream[K, V]) detourOfLastChild() *detour {
 	keys := serdeOrDefault(b, s.keys)
 	values := serdeOrDefault(b, s.values)
 	child := len(out.children) - 1
-	d := &detour{from: out.node}
+	d := newDetour(out.node, keys, values)
+	// Without a declared serde, Builder.UseJSON may supply JSON. A type that encodes itself can
+	// lose data that way, so only some standard ones are accepted unless the user has chosen the serde.
+	isKeySerdeDeclared := s.keys != nil
+	isValueSerdeDeclared := s.values != nil
+	d.findLostType = func() (reflect.Type, string) {
+		return findLostType(keys, isKeySerdeDeclared, detourValueSerde(b, values, isValueSerdeDeclared))
+	}
+	d.route = func(ends detourEnds) sourceOpener {
+		values := detourValueSerde(b, values, isValueSerdeDeclared)
+		out.children[child] = routeDetour(b, d, ends, keys, values, out.children[child])
+		return ends.source.sourceSettings.open
+	}
+	return d
+}
+
+func newDetour[K, V any](from *node, keys serde.Serde[K], values serde.Serde[V]) *detour {
+	d := &detour{from: from}
 	if keys != nil && dependsOnTopic(keys) {
 		d.boundKeys = keys
 	}
 	if values != nil && dependsOnTopic(values) {
 		d.boundValues = values
 	}
-	// Without a declared serde, Builder.UseJSON may supply JSON. A type that encodes itself can
-	// lose data that way, so only some standard ones are accepted unless the user has chosen the serde.
-	isKeySerdeDeclared := s.keys != nil
-	isValueSerdeDeclared := s.values != nil
-	d.findLostType = func() (reflect.Type, string) {
-		switch {
-		case keys == nil || !survivesRoundTrip(keys, isKeySerdeDeclared):
-			return reflect.TypeFor[K](), "WithKeySerde"
-		case detourValueSerde(b, values, isValueSerdeDeclared) == nil:
-			return reflect.TypeFor[V](), "WithValueSerde"
-		}
-		return nil, ""
-	}
-	d.route = func(sink, source *node, isShared bool) sourceOpener {
-		values := detourValueSerde(b, values, isValueSerdeDeclared)
-		// The operator becomes a child of source. In its old place, a handler writes to the topic.
-		// Both share one instance of the operator per task.
-		openOperator := oncePerTask(sink, out.children[child])
-		returned := initSource(b, source, keys, values, &options{})
-		returned.children = append(returned.children, openOperator)
-		out.children[child] = func(t *taskrunner.Task) func(*Record[K, V]) {
-			operator := openOperator(t)
-			detour := t.NewDetourWriter(sink.topic)
-			w := newDetourSinkWriter(t, sink, detour, keys, values)
-			if isShared {
-				w.route = addBranchHeader(d.name, w.route)
-			}
-			return func(r *Record[K, V]) {
-				if detour.IsBypassed() { // as it is with Config.ArrivalOrder
-					operator(r)
-				} else {
-					w.writeOrFail(t, sink, r)
-				}
-			}
-		}
-		return source.sourceSettings.open
-	}
 	return d
+}
+
+// findLostType implements detour.findLostType. values is the result of detourValueSerde.
+func findLostType[K, V any](
+	keys serde.Serde[K], isKeySerdeDeclared bool, values serde.Serde[V],
+) (lost reflect.Type, method string) {
+	switch {
+	case keys == nil || !survivesRoundTrip(keys, isKeySerdeDeclared):
+		return reflect.TypeFor[K](), "WithKeySerde"
+	case values == nil:
+		return reflect.TypeFor[V](), "WithValueSerde"
+	}
+	return nil, ""
+}
+
+// routeDetour makes an operator a child of the source of d. It returns the handler for its old
+// place, which writes to the topic. Both share one instance of the operator per task.
+func routeDetour[K, V any](
+	b *Builder,
+	d *detour,
+	ends detourEnds,
+	keys serde.Serde[K],
+	values serde.Serde[V],
+	openOperator func(*taskrunner.Task) func(*Record[K, V]),
+) func(*taskrunner.Task) func(*Record[K, V]) {
+	sink := ends.sink
+	openOperator = oncePerTask(sink, openOperator)
+	returned := initSource(b, ends.source, keys, values, &options{})
+	returned.children = append(returned.children, openOperator)
+	return func(t *taskrunner.Task) func(*Record[K, V]) {
+		operator := openOperator(t)
+		detour := t.NewDetourWriter(sink.topic)
+		w := newDetourSinkWriter(t, sink, detour, keys, values)
+		if ends.isShared {
+			w.route = addBranchHeader(d.name, w.route)
+		}
+		return func(r *Record[K, V]) {
+			if detour.IsBypassed() { // as it is with Config.ArrivalOrder
+				operator(r)
+			} else {
+				w.writeOrFail(t, sink, r)
+			}
+		}
+	}
 }
 
 func newDetourSinkWriter[K, V any](
@@ -172,7 +201,7 @@ func (detours detourGroup) add(b *Builder) {
 	isShared := len(detours) > 1
 	var openers []sourceOpener
 	for i, d := range detours {
-		openers = append(openers, d.route(sinks[i], source, isShared))
+		openers = append(openers, d.route(detourEnds{sink: sinks[i], source: source, isShared: isShared}))
 	}
 	source.sourceSettings.mustNotLoseRecords = true
 	if isShared {

@@ -97,11 +97,13 @@ func joinTables[K, L, R, O any](
 	to := newTable[K, O](b, merge, left.keys, nil /* values */, spec)
 	// If both sides derive from one table, a single update can change both.
 	sharedUpstream := shareUpstreamTable(left.out.node, right.out.node, nil /* except */)
+	leftDetour := &tableDetour[K, L]{name: merge.name + "-left", table: left}
+	rightDetour := &tableDetour[K, R]{name: merge.name + "-right", table: right}
 	// A supplier computes the joined row from both sides on each read. An unnamed or windowed
 	// result has no store, and all readers use the supplier. A stored result may combine rows of
 	// which one has expired. Stream-table joins and processors, which must not see that row, then
 	// use the supplier, and the other readers use the store.
-	supplier := joinedSupplier(left.valueGetterSupplier(), right.valueGetterSupplier(), left.keys, sharedUpstream, f)
+	supplier := joinedSupplier(leftDetour.supplier(), rightDetour.supplier(), left.keys, sharedUpstream, f)
 	if o.store == "" || supplier.windowed {
 		to.supplier = supplier
 	} else if supplier.combinesExpiringRows {
@@ -143,10 +145,14 @@ func joinTables[K, L, R, O any](
 			return to.openForwarder(t, false /* skipNoOps */)
 		})
 	}
-	addTableJoinSide(left, right, merge, b.generateName("KTABLE-JOINTHIS-"), needs.left,
+	leftSide := addTableJoinSide(left, rightDetour, merge, b.generateName("KTABLE-JOINTHIS-"), needs.left,
 		&sendOldValues, f, openOutput)
-	addTableJoinSide(right, left, merge, b.generateName("KTABLE-JOINOTHER-"), needs.right,
+	rightSide := addTableJoinSide(right, leftDetour, merge, b.generateName("KTABLE-JOINOTHER-"), needs.right,
 		&sendOldValues, func(r Opt[R], l Opt[L]) Opt[O] { return f(l, r) }, openOutput)
+	if !sharedUpstream {
+		leftDetour.offerToBuild(leftSide, rightSide)
+		rightDetour.offerToBuild(rightSide, leftSide)
+	}
 	return to
 }
 
@@ -168,17 +174,18 @@ func validateJoinSide[K, V, W any](side Table[K, V], other Table[K, W]) {
 }
 
 // addTableJoinSide adds the node that turns each change of side into a change of the join result by
-// looking up otherSide.
+// looking up the table of otherDetour.
 func addTableJoinSide[K, V, W, O any](
 	side Table[K, V],
-	otherSide Table[K, W],
+	otherDetour *tableDetour[K, W],
 	merge *node,
 	name string,
 	needsMatch bool,
 	sendOldValues *bool,
 	f func(Opt[V], Opt[W]) Opt[O],
 	openOutput func(*taskrunner.Task) func(*Record[K, Change[O]]),
-) {
+) *node {
+	otherSide := otherDetour.table
 	n := side.b.addNamedNode(processorNode, name)
 	connect(n, merge)
 	sharedUpstream := shareUpstreamTable(side.out.node, otherSide.out.node, nil /* except */)
@@ -188,7 +195,7 @@ func addTableJoinSide[K, V, W, O any](
 		// The other side may have had a row that it lacks now: with a shared upstream, one update may
 		// delete both rows.
 		mayHaveMatched := sharedUpstream || otherSide.mayLackEmittedRows(t)
-		rows := otherSide.openReader(t)
+		rows := otherDetour.openReader(t)
 		order := openJoinOrder(t, merge, n)
 		next := openOutput(t)
 		out := new(Record[K, Change[O]])
@@ -224,4 +231,5 @@ func addTableJoinSide[K, V, W, O any](
 		}
 	})
 	otherSide.connectReader(n) // gives n its stores, and requires co-partitioning
+	return n
 }

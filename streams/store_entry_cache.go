@@ -32,6 +32,8 @@ type entryCache[K, V any] struct {
 	order      *lookupOrder          // nil unless lookups read the store
 	stragglers *stragglerIndex[K, V] // nil unless they also read unprocessed updates
 
+	replacedTime *moldau.Timestamp // see taskReplacedTime; nil if the cache belongs to a window
+
 	keySuffix []byte // appended to each store key if the cache belongs to a window
 	complete  bool   // the store has no entries besides the cached ones
 
@@ -82,6 +84,7 @@ func openEntryCache[K, V any](
 ) *entryCache[K, V] {
 	return taskrunner.Once(task, s, func() *entryCache[K, V] {
 		cache := newEntryCache(task.Store(s.name), keys, values, s.sendOldValues)
+		cache.replacedTime = taskReplacedTime(task, s)
 		cache.order = taskLookupOrder(task, s)
 		if s.timeToLive.length > 0 {
 			cache.timeToLive = s.timeToLive
@@ -368,6 +371,9 @@ func (c *entryCache[K, V]) replace(key K, value Opt[V], ts moldau.Timestamp) (pr
 // markDirty must be called before entry is modified.
 func (c *entryCache[K, V]) markDirty(entry *cacheEntry[K, V]) {
 	c.saveOldValue(entry)
+	if c.replacedTime != nil {
+		*c.replacedTime = entry.time
+	}
 	if !entry.dirty {
 		entry.dirty = true
 		c.dirty = append(c.dirty, entry.slot)

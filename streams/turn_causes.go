@@ -12,6 +12,10 @@ import (
 const directBranchRemedy = "put Repartition in each branch that has none, " +
 	"after which a record may come after its own repartitioned results"
 
+func joinCopyRemedy(table *node) string {
+	return ": join a copy of " + table.name + " instead, from ToStream and ToTable or a second aggregation"
+}
+
 // explainTurns sets the turnCause of the sources that take turns. It plans as if all offered detours were
 // possible, and reports the first obstacle to that plan.
 func (b *Builder) explainTurns() {
@@ -70,7 +74,7 @@ func (g *flowGraph) describeLoop(source *node) string {
 		if n.isUserProcessor && len(n.joinedWith) > 0 {
 			cause += ": use JoinTable before the processor instead of reading the table in it"
 		} else if table := g.tableJoinedWithResults(source); table != nil && !g.isStreamTableJoin(n) {
-			cause += ": join a copy of " + table.name + " instead, from ToStream and ToTable or a second aggregation"
+			cause += joinCopyRemedy(table)
 		}
 		return cause
 	}
@@ -79,7 +83,7 @@ func (g *flowGraph) describeLoop(source *node) string {
 }
 
 // tableJoinedWithResults returns a table whose updates reach source, and that is joined with a
-// table behind source, or nil. A detour cannot delay it, but can delay the input of a copy.
+// table behind source, or nil. If it cannot have a detour, the input of a copy can.
 func (g *flowGraph) tableJoinedWithResults(source *node) *node {
 	upstream := reachable(g.predecessors, source)
 	for _, side := range filterNodes(descendantsInTask(source), g.hasTableInput) {

@@ -224,6 +224,9 @@ func (n *node) orderedStores() []*storeSpec {
 		return nil
 	case n.letsTableRunAhead():
 		return n.viewStores
+	case n.otherSide != nil:
+		delayed := n.storesBehindDetours()
+		return slices.DeleteFunc(slices.Clone(n.stores), func(s *storeSpec) bool { return slices.Contains(delayed, s) })
 	}
 	return n.stores
 }

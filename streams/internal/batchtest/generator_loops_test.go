@@ -50,6 +50,9 @@ func (g *generator) loop(depth int) *generatedStream {
 	if s.unique && g.isOrdered() && g.IntN(3) == 0 {
 		return g.loopThroughState(s)
 	}
+	if s.unique && g.isOrdered() && g.IntN(5) == 0 {
+		return processJoinWithGroups(s)
+	}
 	if g.IntN(3) == 0 {
 		return g.loopWithSeveralBranches(s)
 	}
@@ -89,6 +92,15 @@ func (g *generator) loop(depth int) *generatedStream {
 	to.text = fmt.Sprintf("%s{%s}(%s)", name, s.text, readers.text)
 	to.origins |= s.origins
 	return to
+}
+
+// processJoinWithGroups returns each update of the join of a table of s with its own groups.
+func processJoinWithGroups(s *generatedStream) *generatedStream {
+	j := groupJoins()["table"]
+	rows := s.ToTable(streams.EmitEach())
+	updates := derive(j.join(rows, totalsByGroup(rows)).ToStream(), j.updates(sortByTime(s.want)), "ownGroups", s)
+	updates.unique = false
+	return forwardInProcessor(updates)
 }
 
 // loopThroughState looks the odd records of s up in one of the tablesBehindState of the even ones.

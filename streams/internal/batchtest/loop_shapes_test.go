@@ -158,6 +158,27 @@ func loopShapes() map[string]loopShape {
 				t := s.ToTable()
 				return inProcessor(streams.JoinTables(t, groupSizes(t), pair).ToStream(), "alert")
 			},
+		},
+		"table with its groups before early results": {
+			build: func(s valueStream) valueStream {
+				t := s.GroupByKey().Reduce(sum)
+				joined := streams.JoinTables(t, groupSizes(t), pair)
+				counts := streams.CountWindows(joined.ToStream().GroupByKey(), windows)
+				return withoutWindows(streams.SuppressUntilWindowCloses(counts, streams.EmitEarly(10*time.Millisecond)))
+			},
+		},
+		"table with two of its groupings before a processor": {
+			build: func(s valueStream) valueStream {
+				t := s.ToTable()
+				joined := streams.JoinTables(t, groupSizes(t), pair)
+				return inProcessor(streams.JoinTables(joined, totalsByGroup(t), pair).ToStream(), "alert")
+			},
+		},
+		"expiring table with its groups before a processor": {
+			build: func(s valueStream) valueStream {
+				t := s.ToTable(ttl)
+				return inProcessor(streams.JoinTables(t, groupSizes(t), pair).ToStream(), "alert")
+			},
 			cause: "join a copy of",
 		},
 		"copy of a table with its groups before a processor": {

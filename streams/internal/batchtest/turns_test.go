@@ -169,6 +169,7 @@ func loops() map[string]func(loopInput) *generatedStream {
 	maps.Copy(all, loopsWithLoweredTimestamps())
 	maps.Copy(all, loopsThroughState())
 	maps.Copy(all, loopsBehindClocks())
+	maps.Copy(all, loopsOverJoinedTables())
 	all["values with interfaces"] = lookUpOwnSumsAsDocuments
 	all["copy joined with the groups"] = joinCopyWithGroups
 	return all
