@@ -110,10 +110,7 @@ func (n *node) describe(out *strings.Builder, predecessors, successors []*node) 
 		}
 		fmt.Fprintf(out, "    Sink: %s (%s)\n", n.name, to)
 	default:
-		stores := make([]string, len(n.stores))
-		for i, s := range javaHashOrder(n.stores, func(s *storeSpec) string { return s.name }) {
-			stores[i] = s.name
-		}
+		stores := javaHashOrder(n.storeNames(), func(name string) string { return name })
 		fmt.Fprintf(out, "    Processor: %s (stores: [%s])\n", n.name, strings.Join(stores, ", "))
 	}
 	if n.kind != sinkNode {

@@ -37,16 +37,24 @@ func (g *flowGraph) describeCopiesOfDetours() {
 }
 
 // addCausesStores gives sub, which consists of nodes, a store for each topic that it writes from
-// state.
+// stores. What a processor keeps in its fields ends with the task, so the causes of that need none.
 func (g *flowGraph) addCausesStores(sub *taskrunner.Subtopology, nodes []*node) {
 	for _, source := range g.sources {
 		inputs := g.flows[source].StateInputs
 		if len(inputs) == 0 || !sharesNode(nodes, g.otherEndOfTopic(source, sinkNode)) {
 			continue
 		}
+		stateful := filterNodes(g.contributorsInTask(source), func(n *node) bool { return len(n.stores) > 0 })
+		if len(stateful) == 0 {
+			continue
+		}
 		name := source.topic + taskrunner.CausesStoreSuffix
 		sub.Stores = append(sub.Stores, taskrunner.StoreSpec{Name: name, Changelog: true, Auxiliary: true})
 		sub.AuxiliaryInputs[name] = inputs
+		nearest := stateful[0]
+		if !slices.Contains(nearest.causesStores, name) { // Build may be called again
+			nearest.causesStores = append(nearest.causesStores, name)
+		}
 	}
 }
 

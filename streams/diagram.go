@@ -66,10 +66,10 @@ func (t *Topology) render(syntax *diagramSyntax) string {
 		for _, n := range nodes {
 			nodeID, _ := id("operator", n.name)
 			fmt.Fprintf(&out, syntax.operator, nodeID, label(n.name))
-			for _, s := range n.stores {
-				store, isNew := id("store", s.name)
+			for _, name := range n.storeNames() {
+				store, isNew := id("store", name)
 				if isNew {
-					fmt.Fprintf(&out, syntax.store, store, label(s.name))
+					fmt.Fprintf(&out, syntax.store, store, label(name))
 				}
 				fmt.Fprintf(&links, syntax.storeEdge, nodeID, store)
 			}

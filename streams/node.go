@@ -107,11 +107,20 @@ type node struct {
 	detourFrom           []*node    // for the source of a detour, the nodes whose records it continues
 	otherSide            *node      // for a side of a table join, the other one, unless an update reaches both
 	sideStore            *storeSpec // for such a side that offers a detour, the store of its own table
+	causesStores         []string   // the runtime's stores for the causes of its state
 	turnCause            string     // for a source that still takes turns, why it does
 }
 
 // aggregatesWindows reports whether n is a windowed aggregation or a TopNWindows.
 func (n *node) aggregatesWindows() bool { return n.windowGrace != nil }
+
+// storeNames returns the stores that descriptions and diagrams show for n.
+func (n *node) storeNames() (names []string) {
+	for _, s := range n.stores {
+		names = append(names, s.name)
+	}
+	return append(names, n.causesStores...)
+}
 
 // connect adds an edge to the graph.
 func connect(from, to *node) {

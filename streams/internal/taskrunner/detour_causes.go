@@ -25,8 +25,8 @@ const CausesStoreSuffix = "-causes"
 // cache of a store, because the offset metadata has no room for an entry per partition.
 type stateCauses struct {
 	task    *Task
-	flow    *Flow // of the topic
-	store   *Store
+	flow    *Flow  // of the topic
+	store   *Store // nil if the state is in no store either
 	detours []detourCauses
 	// lastInputTime is the merge time of the last record that may have changed the state.
 	lastInputTime moldau.Timestamp
@@ -60,7 +60,6 @@ func (t *Task) openStateCauses() {
 		c := &stateCauses{
 			task:          t,
 			flow:          flow,
-			store:         t.Store(topic + CausesStoreSuffix),
 			lastInputTime: moldau.NoTimestamp,
 			unsaved:       make(map[causeKey]step),
 		}
@@ -68,12 +67,22 @@ func (t *Task) openStateCauses() {
 			isLastTopic := slices.Contains(detour.Copies, flow)
 			c.detours = append(c.detours, detourCauses{id: detourID(detour), isLastTopic: isLastTopic})
 		}
-		if err := c.store.Each(nil /* low */, nil /* high */, c.restoreRow); err != nil {
-			t.Fail("store "+c.store.Spec().Name, err)
-		}
-		t.RegisterCache(math.MaxInt /* order */, c.store, c)
+		c.openStore(topic + CausesStoreSuffix)
 		t.stateCauses = append(t.stateCauses, c)
 	}
+}
+
+// openStore restores the causes if the sub-topology has the named store.
+func (c *stateCauses) openStore(name string) {
+	t := c.task
+	if !slices.ContainsFunc(t.sub.Stores, func(s StoreSpec) bool { return s.Name == name }) {
+		return
+	}
+	c.store = t.Store(name)
+	if err := c.store.Each(nil /* low */, nil /* high */, c.restoreRow); err != nil {
+		t.Fail("store "+name, err)
+	}
+	t.RegisterCache(math.MaxInt /* order */, c.store, c)
 }
 
 func (c *stateCauses) restoreRow(key, value []byte, _ moldau.Timestamp) (more bool, err error) {
@@ -98,7 +107,7 @@ func (c *stateCauses) observe(in *Input) {
 	for rest := in.causes; len(rest) >= causeBytes; rest = rest[causeBytes:] {
 		id, partition, number := decodeCause(rest)
 		isRaised := c.raise(id, partition, number)
-		if isRaised {
+		if isRaised && c.store != nil {
 			c.unsaved[newCauseKey(id, partition)] = number
 		}
 	}
