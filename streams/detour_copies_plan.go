@@ -59,8 +59,7 @@ func (g *flowGraph) addCausesStores(sub *taskrunner.Subtopology, nodes []*node) 
 }
 
 // whyCausesAreLost returns why a task cannot tell the causes of the copies that it writes from its
-// state, or "". It takes those of all records so far, so it must process them in order and
-// completely.
+// state, or "". It takes those of all records so far, so it must process them in order.
 func (g *flowGraph) whyCausesAreLost(detour *node) string {
 	behindState := g.sourcesBehindState(detour)
 	if len(behindState) == 0 {
@@ -81,7 +80,7 @@ func (g *flowGraph) whyCausesAreLost(detour *node) string {
 			isBehindN := func(feeder *node) bool { return g.runsAheadOf(n, feeder) }
 			runsAhead := n.kind == sourceNode && slices.ContainsFunc(g.sourcesFeeding(source), isBehindN)
 			hasTableAhead := n.letsTableRunAhead() && sharesNode(n.joinedWith, results)
-			if n.async || runsAhead || hasTableAhead {
+			if runsAhead || hasTableAhead {
 				return prefix + n.name + " lets later records run ahead there: " + directBranchRemedy
 			}
 		}

@@ -28,6 +28,23 @@ func tablesBehindState() map[string]func(loopInput, *generatedStream) generatedT
 			s = in.repartitionByNewKey(in.expiringUpdates(s))
 			return in.regroup(generatedTable{Table: s.GroupByKey().Reduce(sum), updates: batchFold(s.want, sum)})
 		},
+		"groups of asynchronous sums": func(in loopInput, s *generatedStream) generatedTable {
+			s = in.repartitionByNewKey(s)
+			sums := throughAsyncCalls(s.Stream).GroupByKey().Reduce(sum)
+			return in.regroup(generatedTable{Table: sums, updates: batchFold(s.want, sum)})
+		},
+		"groups of expiring asynchronous sums": func(in loopInput, s *generatedStream) generatedTable {
+			const ttl = 30
+			s = in.repartitionByNewKey(s)
+			sums := throughAsyncCalls(s.Stream).GroupByKey().Reduce(sum, streams.TimeToLive(in.duration(ttl)))
+			return in.regroup(generatedTable{Table: sums, updates: batchExpiringFold(s.want, sum, ttl)})
+		},
+		"sums of folds between asynchronous calls": func(in loopInput, s *generatedStream) generatedTable {
+			call := func(s *generatedStream) *generatedStream {
+				return derive(throughAsyncCalls(s.Stream), s.want, "calls", s)
+			}
+			return in.sumsByNewKey(call(in.foldByKey(call(in.repartitionByNewKey(s)))))
+		},
 		"deduplicated sums": func(in loopInput, s *generatedStream) generatedTable {
 			idOf := func(_ string, v int64) int64 { return v }
 			twice := s.Merge(s.Peek(func(string, int64) {}))
@@ -142,6 +159,9 @@ func copiesThroughState() map[string]func(valueStream) valueStream {
 		"further topic": func(s valueStream) valueStream { return byPayee(previousValues(byPayee(s), "first")) },
 		"two processors": func(s valueStream) valueStream {
 			return previousValues(byPayee(previousValues(byPayee(s), "first")), "second")
+		},
+		"asynchronous calls": func(s valueStream) valueStream {
+			return throughAsyncCalls(previousValues(throughAsyncCalls(byPayee(s)), "first"))
 		},
 		"lookup": func(s valueStream) valueStream {
 			return streams.JoinTable(s.Repartition(), byPayee(s).ToTable(), ofTable)

@@ -49,9 +49,13 @@ func groupSizes(t valueTable) valueTable {
 	return streams.GroupTable(t, func(key string, v int64) (string, int64) { return payeeOf(key, v), v }).Count()
 }
 
-func groupsOfAsyncSums(s valueStream) valueTable {
+func throughAsyncCalls(s valueStream) valueStream {
 	identity := func(_ context.Context, _ string, v int64) (int64, error) { return v, nil }
-	return groupSizes(streams.AsyncMapValues(byPayee(s), 8, identity).GroupByKey().Reduce(sum))
+	return streams.AsyncMapValues(s, 8, identity)
+}
+
+func groupsOfAsyncSums(s valueStream) valueTable {
+	return groupSizes(throughAsyncCalls(byPayee(s)).GroupByKey().Reduce(sum))
 }
 
 func enrichByExpiringGroups(s valueStream) valueStream {
@@ -197,7 +201,6 @@ func loopShapes() map[string]loopShape {
 		},
 		"asynchronous calls next to state": {
 			build: func(s valueStream) valueStream { return enrich(s, groupsOfAsyncSums(s)) },
-			cause: "lets later records run ahead",
 		},
 		"expiring groups of an expiring table": {
 			build: func(s valueStream) valueStream { return enrichByExpiringGroups(s.ToTable(ttl).ToStream()) },

@@ -17,6 +17,9 @@ import (
 //
 // The task merges its inputs by timestamp. If the input is in order, none of these steps has a
 // later timestamp than the result, so they delay nothing. See docs/adr/0092.
+//
+// An asynchronous operator forwards a result after the task has started later records. Their causes
+// would delay that result, so they are deferred until the operator has reached those records.
 
 // CausesStoreSuffix follows the name of a repartition topic in that of the store for its causes.
 const CausesStoreSuffix = "-causes"
@@ -31,7 +34,18 @@ type stateCauses struct {
 	// lastInputTime is the merge time of the last record that may have changed the state.
 	lastInputTime moldau.Timestamp
 	unsaved       map[causeKey]step
+	deferred      []recordCauses // in input order
 }
+
+// recordCauses is what one input record adds to a stateCauses.
+type recordCauses struct {
+	causes      []byte
+	mergeTime   moldau.Timestamp
+	suspensions uint64 // how many preceded the record
+}
+
+// maxDeferredCauses is the number of records after which the task completes the suspended ones.
+const maxDeferredCauses = 4096
 
 // detourCauses has the part of a stateCauses that belongs to one detour.
 type detourCauses struct {
@@ -103,8 +117,35 @@ func (c *stateCauses) observe(in *Input) {
 	if !slices.Contains(c.flow.StateInputs, in.source.Flow) {
 		return
 	}
-	c.lastInputTime = in.mergeTime()
-	for rest := in.causes; len(rest) >= causeBytes; rest = rest[causeBytes:] {
+	t := c.task
+	if len(c.deferred) >= maxDeferredCauses {
+		_ = t.Drain() // the task keeps the error
+	}
+	r := recordCauses{causes: in.causes, mergeTime: in.mergeTime(), suspensions: t.suspensions.total}
+	if t.suspensions.pending > 0 {
+		r.causes = slices.Clone(r.causes)
+		c.deferred = append(c.deferred, r)
+		return
+	}
+	c.addDeferred()
+	c.add(r)
+}
+
+// addDeferred adds the deferred causes up to those of the record that is being resumed, or else all.
+func (c *stateCauses) addDeferred() {
+	resumed := c.task.suspensions.current
+	for len(c.deferred) > 0 {
+		if resumed != 0 && c.deferred[0].suspensions >= resumed {
+			return
+		}
+		c.add(c.deferred[0])
+		c.deferred = c.deferred[1:]
+	}
+}
+
+func (c *stateCauses) add(r recordCauses) {
+	c.lastInputTime = r.mergeTime
+	for rest := r.causes; len(rest) >= causeBytes; rest = rest[causeBytes:] {
 		id, partition, number := decodeCause(rest)
 		isRaised := c.raise(id, partition, number)
 		if isRaised && c.store != nil {
@@ -132,6 +173,7 @@ func (c *stateCauses) raise(id uint32, partition int32, number step) bool {
 
 // appendFor appends the causes of a result for the given partition of the topic.
 func (c *stateCauses) appendFor(causes []byte, partition int32) []byte {
+	c.addDeferred()
 	for _, d := range c.detours {
 		first, end := int32(0), int32(len(d.steps))
 		if d.isLastTopic {
@@ -150,6 +192,7 @@ func (c *stateCauses) appendFor(causes []byte, partition int32) []byte {
 func (c *stateCauses) Emit() {}
 
 func (c *stateCauses) Save() error {
+	c.addDeferred()
 	if len(c.unsaved) == 0 { // the saved time is still that of the latest cause, or later
 		return nil
 	}

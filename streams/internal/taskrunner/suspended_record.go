@@ -15,10 +15,18 @@ import (
 type SuspendedRecord struct {
 	in               *Input           // nil if there was no current record
 	step             step             // numbers the record, to order what the task sends to itself
+	number           uint64           // of the first call of Suspend for the record, from 1; or 0
 	update           bufferedUpdate   // set if a cache was emitting an update instead of a record
 	streamTime       moldau.Timestamp // the task's stream time at the suspension
 	emittingBuffered bool             // the task was emitting the updates that its operators had buffered
 	inWallClockTimer bool             // a wall-clock timer has forwarded the record
+}
+
+// suspensionCounts tells how far the asynchronous operators of a task are behind its input.
+type suspensionCounts struct {
+	total   uint64 // the calls of Suspend
+	pending int    // those that have not been resumed
+	current uint64 // the number of the record that is being resumed, or 0
 }
 
 // blamed returns the input record that is at fault for a failure, or nil. A cache's update combines
@@ -34,6 +42,7 @@ func (t *Task) recordContext() SuspendedRecord {
 	return SuspendedRecord{
 		in:               t.In,
 		step:             t.step,
+		number:           t.suspensions.current,
 		update:           t.update,
 		streamTime:       t.StreamTime,
 		emittingBuffered: t.emittingBuffered,
@@ -44,6 +53,7 @@ func (t *Task) recordContext() SuspendedRecord {
 func (t *Task) setRecordContext(s SuspendedRecord) {
 	t.In = s.in
 	t.step = s.step
+	t.suspensions.current = s.number
 	t.update = s.update
 	t.StreamTime = s.streamTime
 	t.emittingBuffered = s.emittingBuffered
@@ -57,6 +67,11 @@ func (t *Task) setRecordContext(s SuspendedRecord) {
 // Suspend captures the current record.
 func (t *Task) Suspend() SuspendedRecord {
 	s := t.recordContext()
+	t.suspensions.total++
+	t.suspensions.pending++
+	if s.number == 0 { // a record keeps its number in a second asynchronous operator
+		s.number = t.suspensions.total
+	}
 	if in := s.in; in != nil {
 		s.in = &Input{
 			Topic:          in.Topic,
@@ -86,6 +101,9 @@ func (t *Task) Suspend() SuspendedRecord {
 func (t *Task) Resume(s SuspendedRecord, node string, f func() error) {
 	if t.fatal != nil {
 		return
+	}
+	if s.number != 0 {
+		t.suspensions.pending--
 	}
 	current := t.recordContext()
 	currentFailure := t.failure

@@ -56,6 +56,7 @@ type Task struct {
 	detours     []*detour
 	stepCounter *step          // the latest step that has begun; it is committed, and is nil without detours
 	stateCauses []*stateCauses // for each topic to which the task writes copies from its state
+	suspensions suspensionCounts
 
 	// The state. A commit makes the stores, the metadata and the input positions durable together.
 	stores     []*Store

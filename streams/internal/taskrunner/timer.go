@@ -85,6 +85,15 @@ func (t *Task) fireTimers(clock *ProcessorClock, now moldau.Timestamp) error {
 		if wallClock && t.postponeWallClock(timer.node) {
 			continue
 		}
+		// The output of a timer has the causes of all records so far, which earlier results must not get.
+		if wallClock && len(t.stateCauses) > 0 {
+			if err := t.Drain(); err != nil {
+				return err
+			}
+			if timer.next == maxTimestamp { // one of those records has stopped it
+				continue
+			}
+		}
 		// If the next commit fails, this callback may be at fault instead of a record.
 		t.uncommitted.wallClockFired = t.uncommitted.wallClockFired || wallClock
 		// Skip the deadlines that were missed, and keep the phase.
