@@ -40,7 +40,7 @@ func (g *flowGraph) describePreviews() {
 	for _, source := range g.sources {
 		inTask := descendantsInTask(source)
 		// A record that looks up a table itself must not be processed early.
-		if source.hasInternalTopic || slices.ContainsFunc(inTask, looksUp) {
+		if source.hasInternalTopic || slices.ContainsFunc(g.descendantsThroughDetours(source), looksUp) {
 			continue
 		}
 		readers := filterNodes(g.nodes, func(n *node) bool {
@@ -68,6 +68,14 @@ func (g *flowGraph) describePreviews() {
 		}
 		flow.PreviewedFor = g.sourceFlows(ancestorsInTask(readers...))
 	}
+}
+
+// descendantsThroughDetours is like descendantsInTask, but continues behind the detours.
+func (g *flowGraph) descendantsThroughDetours(source *node) []*node {
+	next := func(n *node) []*node {
+		return slices.Concat(n.children, filterNodes(g.otherEndOfTopic(n, sourceNode), (*node).isDetour))
+	}
+	return reachable(next, source)
 }
 
 // mergesSourcesInOrder reports whether n needs the records of several sources in timestamp order.

@@ -181,7 +181,14 @@ func TestRecordPrecedesCopiesFromState(t *testing.T) {
 		tables[name] = func(s valueStream) valueTable { return latestPositions(path(s)) }
 	}
 	for name, table := range tables {
+		var seeds []uint64
 		for seed := range max(2, *loopSeeds/6) {
+			seeds = append(seeds, seed)
+		}
+		if name == "view" { // with these, a copy could find a straggler that the task has not processed
+			seeds = append(seeds, 46, 196)
+		}
+		for _, seed := range seeds {
 			t.Run(fmt.Sprint(name, "/", seed), func(t *testing.T) {
 				t.Parallel()
 				in := newLoopInput(seed, 0)
