@@ -19,8 +19,8 @@ import (
 // processed at once, and is counted in late_records_total.
 //
 // A table applies its updates by timestamp, and no longer by offset. Each input record is also written
-// to a changelog, and partitions cannot be added to the input topics. Build rejects a SourcePattern,
-// and New rejects ArrivalOrder and AtLeastOnce.
+// to a changelog, and partitions cannot be added to the input topics. An input must not result from the
+// application's own output. Build rejects a SourcePattern, and New rejects ArrivalOrder and AtLeastOnce.
 func (b *Builder) SortInputs(grace time.Duration) *Builder {
 	if grace < 0 {
 		b.addError("the grace period of SortInputs, %v, must not be negative", grace)
@@ -39,6 +39,11 @@ func (b *Builder) sortSource(source *node, grace time.Duration) {
 	store := source.topic + "-sorted"
 	if source.sourceSettings.pattern != nil {
 		b.addError("SortInputs does not support the pattern %s: use a Source for each topic, and Merge", source.topic)
+	}
+	writesTopic := func(n *node) bool { return n.kind == sinkNode && !n.hasInternalTopic && n.topic == source.topic }
+	if slices.ContainsFunc(b.nodes, writesTopic) {
+		b.addError("SortInputs would wait for topic %s, which the topology writes itself: use Repartition instead "+
+			"of writing and reading it", source.topic)
 	}
 	if b.stores[store] != nil {
 		b.addError("SortInputs needs the store name %s: rename that store", store)

@@ -14,6 +14,7 @@ import (
 // f is not called for a tombstone, which gets the highest timestamp that precedes it in its
 // partition, or the Unix epoch if there is none. A tombstone never advances event time, and does not
 // confirm the timestamp of an outlier. f may be called twice for the update of a table.
+// With Builder.SortInputs, a tombstone gets the lowest timestamp that is not late and keeps the order of its key.
 func (s Stream[K, V]) WithTimestampExtractor(f func(K, V) time.Time) Stream[K, V] {
 	extractFromValues(f).install(s.b, s.out.node)
 	return s

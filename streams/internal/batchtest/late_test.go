@@ -74,6 +74,7 @@ func (g *generator) delayRecords() {
 // check compares the output with the batch answer, and the late counters with the scenario.
 func (r *scenarioRun) check(read func(topic string) []record.Record) error {
 	counted := r.metricTotal("late_records_total")
+	hasDisorderedLoops := r.loops && r.jitter && !r.sorted
 	switch {
 	case r.late == someLate:
 		late := decodeEvents(read(lateTopic))
@@ -87,7 +88,7 @@ func (r *scenarioRun) check(read func(topic string) []record.Record) error {
 	case (r.late == oneLate || r.lookups) && counted > 0:
 		r.lateRecords = counted
 		return nil
-	case r.loops && r.jitter && !r.sorted && counted == r.countOutOfOrder(): // markRepetitions must be right all the same
+	case hasDisorderedLoops && counted == r.countOutOfOrder(): // markRepetitions must be right all the same
 	case counted > 0:
 		return fmt.Errorf("%w: %d are counted, want none", errWrongLateCount, counted)
 	}

@@ -51,7 +51,8 @@ func TestSortedInMemory(t *testing.T) {
 	for seed := range *generatedSeeds / 4 {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
-			if err := runGenerated(t, seed, scenario{sorted: true, jitter: true}, func(*taskrunner.Plan) {}); err != nil {
+			s := scenario{sorted: true, jitter: true}
+			if err := runGenerated(t, seed, s, func(*taskrunner.Plan) {}); err != nil {
 				t.Error(err)
 			}
 		})

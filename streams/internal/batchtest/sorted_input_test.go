@@ -238,4 +238,86 @@ func TestSortInputsRejectsWhatItCannotSort(t *testing.T) {
 	if _, err := b.Build(); !strings.Contains(fmt.Sprint(err), "does not support the pattern") {
 		t.Errorf("Build returns %v for a pattern", err)
 	}
+	b = streams.NewBuilder().SortInputs(0)
+	textSource(b, "in").To("other")
+	textSource(b, "other").To("out")
+	if _, err := b.Build(); !strings.Contains(fmt.Sprint(err), "writes itself") {
+		t.Errorf("Build returns %v for a topology that reads its output", err)
+	}
+}
+
+// Neither an outlier nor a record within the grace period moves the tombstone behind the new row.
+func TestSortedTombstonePrecedesTheNextRow(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	b := streams.NewBuilder().SortInputs(10 * time.Minute)
+	textSource(b, "in").WithTimestampExtractor(minuteInValue).To("out").
+		WithPartitioner(func(string, int) int { return 0 })
+	r.start(1, build(t, b).Plan(), textConfig())
+	key := []byte("key")
+	r.sendTo("in", 0, record.Record{Key: key, Value: []byte("20")})
+	r.putValues("in", "25 1000")
+	r.sendTo("in", 0, record.Record{Key: key}, record.Record{Key: key, Value: []byte("22")})
+	r.runBounded(false /* keepOpen */)
+	r.expectMinutes(20, 20, 22, 25, 1000)
+}
+
+func TestFutureTimestampDoesNotBlockSortedRecords(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 2)
+	b := streams.NewBuilder().SortInputs(0)
+	moveFirstAhead := textProcessor{process: func(c *textContext, one textRecord) error {
+		if one.Timestamp == moldau.Timestamp(minute(1).UnixMilli()) {
+			one.Timestamp = moldau.Timestamp(minute(1000).UnixMilli())
+		}
+		c.Forward(one)
+		return nil
+	}}
+	moved := moveFirstAhead.addTo(textSource(b, "in")).WithKeySerde(serde.String).WithValueSerde(serde.String)
+	moved.Repartition().Merge(textSource(b, "other")).To("out")
+	r.start(1, build(t, b).Plan(), textConfig())
+	r.putBacklog(1, 2, 3)
+	r.advance(idleTimeout)
+	r.expectMinutes(1000, 2, 3)
+}
+
+func TestStoppedWriterWithSortedRecordsIsNotIdle(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	r.createTopic("origin", 1)
+	b := streams.NewBuilder().SortInputs(0)
+	textSource(b, "origin").To("in")
+	writer := r.startApplication("writer", 1, build(t, b).Plan())
+	r.startMergingReader()
+	r.putRange("origin", 1, 4, "a")
+	writer.settle()
+	r.feedOther(1, 20, r)
+	writer.advance(2 * idleTimeout)
+	r.settle()
+	r.expectLate(0)
+	r.expectAll(24)
+}
+
+func TestRemovedSourceMustHaveNoSortedRecords(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	r.start(1, build(t, sortedCopy(time.Hour)).Plan(), textConfig())
+	r.putRange("other", 1, 5, "a")
+	r.settle()
+	r.expectRefused(forwarding(false).SortInputs(time.Hour), "still holds 5 records")
+}
+
+func TestSortInputsReportsAGrowingBuffer(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	config := textConfig()
+	config.CacheBytes = 2000
+	r.start(1, build(t, forwarding(false).SortInputs(0)).Plan(), config)
+	log := r.captureLog()
+	r.expectRestart()
+	r.putBacklog(slices.Repeat([]int{1}, 100)...)
+	r.settle()
+	if !strings.Contains(log.String(), "buffering more than CacheBytes") {
+		t.Errorf("the log has no warning:\n%s", log)
+	}
 }

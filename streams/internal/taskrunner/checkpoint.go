@@ -243,7 +243,11 @@ func (t *Task) commitID() moldau.Timestamp {
 		topics = append(topics, in.queue.Topic)
 	}
 	hash := crc32.ChecksumIEEE([]byte(strings.Join(topics, " ")))
-	return moldau.Timestamp(hash)<<32 | moldau.Timestamp(uint32(t.inputOffsetSum()))
+	sum := t.inputOffsetSum()
+	for _, s := range t.sorters { // buffering a record does not change inputOffsetSum
+		sum += s.reader.position
+	}
+	return moldau.Timestamp(hash)<<32 | moldau.Timestamp(uint32(sum))
 }
 
 // guardInput checks the topic ID of an input. It also keeps the fetcher from resetting the position

@@ -103,6 +103,8 @@ func (i *Instance) withRemedy(err error, f Failure) error {
 		return err
 	case f.In == nil:
 		return fmt.Errorf("%w (set Config.OnFailure to continue after such a failure)", err)
+	case f.In.isFromSorter:
+		err = fmt.Errorf("%w; SortInputs has stored the record, so moving the offset does not skip it", err)
 	}
 	return fmt.Errorf("%w (inspect the record with `moldau consume %s --partition %d --from %d --max 1`; set "+
 		"Config.OnFailure to skip such records or send them to a dead letter topic)",

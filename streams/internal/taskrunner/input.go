@@ -68,15 +68,15 @@ type Input struct {
 	*inputPartition
 	lane
 	detourHeaders
-	handler     SourceHandler
-	cursor      record.Cursor
-	raw         record.Record
-	key         mergeKey      // of the next record
-	ready       bool          // the next record is decoded
-	next        moldau.Offset // earlier records are processed, and are skipped if they are read again
-	suspended   bool          // this is a copy that an asynchronous operator holds
-	isPreviewed bool          // this is the reader of a preview, which moves no watermark
-	isReleased  bool          // its records come from the store of a sorter
+	handler      SourceHandler
+	cursor       record.Cursor
+	raw          record.Record
+	key          mergeKey      // of the next record
+	ready        bool          // the next record is decoded
+	next         moldau.Offset // earlier records are processed, and are skipped if they are read again
+	suspended    bool          // this is a copy that an asynchronous operator holds
+	isPreviewed  bool          // this is the reader of a preview, which moves no watermark
+	isFromSorter bool          // its records come from the store of a sorter
 	// ownTime is the time that the next record vouches for. It is Time unless that is derived from the
 	// partition time, and NoTimestamp if the record has no time of its own.
 	ownTime moldau.Timestamp
@@ -94,7 +94,7 @@ func (p *inputPartition) newInput() *Input {
 // loadNext decodes the input's next record, unless one is ready or none has been fetched. A corrupt
 // batch is fatal, because its records cannot be identified and skipped.
 func (t *Task) loadNext(in *Input) error {
-	if in.isReleased {
+	if in.isFromSorter {
 		return t.loadDueRecord(in)
 	}
 	for !in.ready && !in.isAtEnd() {
@@ -257,9 +257,9 @@ func (p *inputPartition) openBatch(c *record.Cursor, b record.Batch) error {
 func (in *Input) advance() {
 	in.ready = false
 	if in.sorter != nil {
-		in.sorter.task.noteReleased(in, nil /* buffered */)
+		in.sorter.task.noteHandled(in, nil /* buffered */)
 	}
-	if in.isReleased {
+	if in.isFromSorter {
 		in.sorter.buffer.removeTaken()
 		return
 	}

@@ -121,6 +121,9 @@ func (i *Instance) PollOnce(now time.Time) error {
 func (w *Worker) pollProgress(now time.Time) error {
 	return w.instance.retry(w.ctx, func() error {
 		err := w.instance.PollOnce(now)
+		if err == nil && w.instance.plan.SortsInputs { // a cut then takes two polls
+			err = w.instance.PollOnce(now)
+		}
 		code := cluster.CodeOf(err)
 		if code == errcode.UnstableOffsetCommit || code == errcode.UnknownTopicOrPartition {
 			return nil

@@ -289,14 +289,16 @@ func (t *Task) renewGrant(head *Input) (awaited *Input) {
 		return nil
 	}
 	latest := t.worker.instance.poller.latest.Load()
-	// With sorted input, the bounds of a cut hold for all records.
-	containsHead := func(c *cut) bool { return head.isReleased || head.Offset < c.offsets[head.queue.TopicPartition] }
+	// A sorted record is in no cut, because its offset does not say when it became due.
+	containsHead := func(c *cut) bool {
+		return !head.isFromSorter && head.Offset < c.offsets[head.queue.TopicPartition]
+	}
 	for _, in := range t.merge.empty {
 		if !head.source.Flow.waitsFor(in.source.Flow) {
 			continue
 		}
 		bound, usedCut := in.bound(latest, containsHead)
-		if usedCut != nil && !head.isReleased { // the bound holds only for the records of that cut
+		if usedCut != nil { // the bound holds only for the records of that cut
 			g.offset = min(g.offset, usedCut.offsets[head.queue.TopicPartition])
 		}
 		if key := (mergeKey{bound, in.order}); bound != maxTimestamp && key.less(g.key) {
@@ -337,8 +339,8 @@ func (in *Input) bound(latest *progressSnapshot, accept func(*cut) bool) (best m
 	if latest == nil {
 		return unknown, nil
 	}
-	if in.isReleased {
-		return in.progress().sortedBound(latest.run), nil
+	if in.isFromSorter {
+		return in.boundOfSorter(latest, accept)
 	}
 	if in.split == nil {
 		return in.unsplitBound(latest, accept)
@@ -346,6 +348,9 @@ func (in *Input) bound(latest *progressSnapshot, accept func(*cut) bool) (best m
 	best = unknown
 	in.refresh(latest) // sets in.known to the newest poll that the lane has caught up with
 	if in.known != nil {
+		if sorted := in.known.sortedBounds; sorted != nil {
+			best = sorted.boundOf(in.source.Flow, in.index-1)
+		}
 		for _, c := range in.known.cuts {
 			if bound := c.boundOf(in.source.Flow, in.index-1); bound > best && accept(c.cut) {
 				best, by = bound, c.cut

@@ -105,7 +105,7 @@ func maxPartitionBytes(source Source, lanes int) int {
 		n += entryBytes(initialPartitionsEntry)
 	}
 	if source.Flow.Sort != nil {
-		n += entryBytes(bufferedRecordsEntry) + entryBytes(readTimeEntry)
+		n += entryBytes(bufferedRecordsEntry)
 	}
 	return n + minProducerBytes
 }
@@ -253,7 +253,7 @@ func (p *inputPartition) prepareMetadata(ofTask map[string]*moldau.Timestamp, op
 		p.addClockEntries(all)
 	}
 	if p.sorter != nil {
-		p.sorter.addEntries(all)
+		all[bufferedRecordsEntry] = moldau.Timestamp(p.sorter.buffer.count)
 	}
 	p.committedProgress = p.progress() // kept to tell whether there is anything new to commit
 	// Metadata that is too large is packed into a format that Kafka Streams cannot read.

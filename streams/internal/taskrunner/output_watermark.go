@@ -191,8 +191,12 @@ func (t *Task) stripWatermarkHeader(in *Input) {
 	}
 }
 
-// feedsItself reports whether the records of a source may return to it through output topics.
+// feedsItself reports whether the records of a source may return to it through output topics. With
+// sorted input, an output may also wait for a source whose records do not reach it, so that counts too.
 func (p *Plan) feedsItself(source *Flow) bool {
+	if p.SortsInputs {
+		return true
+	}
 	upstream := []*Flow{source}
 	for n := 0; n < len(upstream); n++ {
 		// Find the sink of this application that may write the source's topic: that of a

@@ -109,6 +109,7 @@ func (t *Task) searchBudget() int {
 // onCommitted updates the search and resets the per-commit counters.
 func (t *Task) onCommitted() {
 	t.advanceRetry()
+	t.wakeForDueRecords()
 	if t.searching() {
 		s := t.search
 		s.candidates -= t.uncommitted.records

@@ -37,6 +37,8 @@ type progressSnapshot struct {
 	highestEntries   map[int]entries             // by sub-topology, the maximum of each metadata entry
 	sorts            map[int]sortProgress        // by Flow.Group
 	cuts             []cutProgress               // newest first
+	// sortedBounds is nil unless the input is sorted. Unlike those of a cut, its bounds hold for all records.
+	sortedBounds *cutProgress
 	// idleLimits has the idleLimit of each source's group, or NoTimestamp if records for the source
 	// are left in a repartition topic.
 	idleLimits map[*Flow]moldau.Timestamp
@@ -196,6 +198,7 @@ type cutProgress struct {
 	// inputEnds has the offset at which each partition of an input topic is exhausted. It is nil
 	// until Config.MaxTaskIdle has passed.
 	inputEnds map[moldau.TopicPartition]moldau.Offset
+	sorts     map[int]sortProgress // of the snapshot that has set inputEnds
 	// bounds has, for each lane of a repartition topic, the lowest timestamp of the cut's records
 	// that are appended after the snapshot.
 	bounds map[*Flow][]moldau.Timestamp
@@ -211,8 +214,10 @@ func (c *cutProgress) boundOf(f *Flow, lane int) moldau.Timestamp {
 // cutTracker is the poller's state for a cut.
 type cutTracker struct {
 	*cut
-	polls     int // since inputEnds was set
-	inputEnds map[moldau.TopicPartition]moldau.Offset
+	polls        int // since inputEnds was set
+	inputEnds    map[moldau.TopicPartition]moldau.Offset
+	sorts        map[int]sortProgress
+	wasEvaluated bool
 	// repartitionEnds has the offset at which a repartition partition is exhausted. It is set once
 	// all the topic's feeders are.
 	repartitionEnds map[moldau.TopicPartition]moldau.Offset
@@ -230,7 +235,11 @@ func newCutTracker(s *progressSnapshot, sequence int64) *cutTracker {
 
 // evaluate computes the progress of the cut.
 func (c *cutTracker) evaluate(s *progressSnapshot, maxTaskIdle time.Duration) cutProgress {
-	if c.inputEnds == nil && s.at.Sub(c.at) >= maxTaskIdle {
+	// A poll fetches the release times before the high watermarks, so only those of the next one cover the cut.
+	awaitsReleaseTimes := len(s.sorts) > 0 && !c.wasEvaluated
+	c.wasEvaluated = true
+	if c.inputEnds == nil && s.at.Sub(c.at) >= maxTaskIdle && !awaitsReleaseTimes {
+		c.sorts = s.sorts
 		// The ends are last stable offsets, so that an open transaction of another application does
 		// not make the tasks wait. They were fetched after the high watermarks in c.offsets. So
 		// they cover each committed record that was appended before a record of the cut.
@@ -242,7 +251,7 @@ func (c *cutTracker) evaluate(s *progressSnapshot, maxTaskIdle time.Duration) cu
 	if c.inputEnds != nil {
 		c.polls++
 	}
-	return cutProgress{cut: c.cut, inputEnds: c.inputEnds, bounds: c.laneBounds(s, s.run)}
+	return cutProgress{cut: c.cut, inputEnds: c.inputEnds, sorts: c.sorts, bounds: c.laneBounds(s, s.run)}
 }
 
 // laneBounds returns cutProgress.bounds. It visits the sources by rank, so feeders come first.
@@ -271,7 +280,7 @@ func (c *cutTracker) laneBounds(s *progressSnapshot, run int64) map[*Flow][]mold
 			case source.Internal:
 				pending[p] = c.pendingRepartitioned(s.partitions[p], upstream)
 			case source.Flow.Sort != nil:
-				pending[p] = s.partitions[p].sortedBound(run)
+				pending[p] = c.pendingSorted(s.partitions[p], source.Flow, run)
 			default:
 				pending[p] = c.pendingInput(s.partitions[p], run)
 			}

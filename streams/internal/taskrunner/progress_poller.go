@@ -200,6 +200,7 @@ func (pp *progressPoller) poll(ctx context.Context, now func() time.Time) error 
 	if previous != nil && snapshot.run != previous.run {
 		pp.cuts = [cutLevels]*cutTracker{}
 	}
+	snapshot.collectSortProgress()
 	// Work out how early a record each upstream task may still send. A reader needs that to merge
 	// the records of those tasks (its lanes) by timestamp, and then has a position in each lane.
 	// This must wait while an older version may be in the group, because that knows only one
@@ -207,6 +208,7 @@ func (pp *progressPoller) poll(ctx context.Context, now func() time.Time) error 
 	if !snapshot.hasOlderWriter() {
 		pp.advanceCuts(snapshot)
 		snapshot.deriveLaneFloors()
+		snapshot.deriveSortedBounds()
 	} else if !pp.loggedOlder {
 		pp.loggedOlder = true
 		pp.instance.log("some offsets were committed by an older version or by Kafka Streams; tasks that read a "+
@@ -217,7 +219,6 @@ func (pp *progressPoller) poll(ctx context.Context, now func() time.Time) error 
 		snapshot.deriveOpenWatermarks(previous, *config)
 	}
 	pp.holdWatermarksForNewTopics(ctx, previous, snapshot)
-	snapshot.collectSortProgress()
 	snapshot.collectSinkWatermarks(pp.instance.plan)
 	if sink := pp.instance.deadLetterSink; sink != nil {
 		snapshot.collectDeadLetterProgress(sink)

@@ -218,9 +218,9 @@ func (t *Task) attempt(in *Input, buffered *record.Record) int {
 	return t.retry.attempts[identifyRecord(in, buffered)] + 1
 }
 
-// noteReleased lets the next commit forget the attempts at a record of a sorted partition, or at a
+// noteHandled lets the next commit forget the attempts at a record of a sorted partition, or at a
 // buffered one. The committed offset does not tell whether those are processed. Both may be nil.
-func (t *Task) noteReleased(in *Input, buffered *record.Record) {
+func (t *Task) noteHandled(in *Input, buffered *record.Record) {
 	hasRecord := in != nil || buffered != nil
 	if hasRecord && t.attempt(in, buffered) > 1 {
 		t.uncommitted.retried = append(t.uncommitted.retried, identifyRecord(in, buffered))

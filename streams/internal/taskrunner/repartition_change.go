@@ -35,6 +35,9 @@ func (i *Instance) checkRepartitionChanges(ctx context.Context) error {
 			}
 		}
 	}
+	if err := i.checkRemovedSortsAreEmpty(decodeOffsets(offsets)); err != nil {
+		return err
+	}
 	return i.checkRemovedTopicsAreDrained(ctx, decodeOffsets(offsets))
 }
 

@@ -13,9 +13,10 @@ import (
 // sortBuffer is a queue of input records in a store, ordered by event time and then by offset. A
 // record can be read once it is committed.
 type sortBuffer struct {
-	store *Store
-	now   func() moldau.Timestamp // the wall clock
-	count int64                   // of the records, including the uncommitted ones
+	store  *Store
+	now    func() moldau.Timestamp // the wall clock
+	count  int64                   // of the records, including the uncommitted ones
+	newest *newestRows             // nil unless the source extracts timestamps
 
 	// The changes since the last commit.
 	added       []sortRow
@@ -58,11 +59,16 @@ func newSortBuffer(store *Store, now func() moldau.Timestamp) *sortBuffer {
 	return &sortBuffer{store: store, now: now, oldestAdded: maxTimestamp, skipped: noSortKey()}
 }
 
-// recount sets b.count from the store.
-func (b *sortBuffer) recount() error {
+// scan sets b.count and b.newest from the store.
+func (b *sortBuffer) scan() error {
 	b.count = 0
-	return b.store.Each(nil /* low */, nil /* high */, func(_, _ []byte, _ moldau.Timestamp) (bool, error) {
+	var r record.Record
+	return b.store.Each(nil /* low */, nil /* high */, func(key, value []byte, _ moldau.Timestamp) (bool, error) {
+		if len(key) != len(sortKey{}) || !decodeSortedRecord(value, &r) {
+			return false, b.store.DecodeError(errInvalidSortRow)
+		}
 		b.count++
+		b.newest.add(r.Key, sortKey(key))
 		return true, nil
 	})
 }
@@ -75,6 +81,7 @@ func (b *sortBuffer) add(r *record.Record, at moldau.Timestamp) int {
 	row := sortRow{key: newSortKey(at, r.Offset), value: encodeSortedRecord(r)}
 	b.added = append(b.added, row)
 	b.oldestAdded = min(b.oldestAdded, at)
+	b.newest.add(r.Key, row.key)
 	b.count++
 	size := sortRowOverhead + len(row.value)
 	b.store.TrackWriteOnce(size)
@@ -95,6 +102,12 @@ func (b *sortBuffer) oldest() moldau.Timestamp {
 		return min(oldest, b.from.time())
 	}
 	return oldest
+}
+
+// isEmpty reports whether the buffer is known to have no record.
+func (b *sortBuffer) isEmpty() bool {
+	hasCommittedRows := b.isTaken || len(b.loaded) > 0 || !b.isExhausted
+	return !hasCommittedRows && len(b.added) == 0
 }
 
 const maxLoadedBytes = 32 << 10
@@ -129,8 +142,6 @@ func (b *sortBuffer) take(last moldau.Timestamp, r *record.Record) (ok bool, err
 		return false, err
 	}
 	if len(b.loaded) == 0 {
-		// Records that were read again after the offsets were moved back have been counted twice.
-		b.count = int64(len(b.added))
 		return false, nil
 	}
 	row := b.loaded[0]
@@ -145,6 +156,7 @@ func (b *sortBuffer) take(last moldau.Timestamp, r *record.Record) (ok bool, err
 		return false, b.store.DecodeError(errInvalidSortRow)
 	}
 	r.Offset = row.key.offset()
+	b.newest.remove(r.Key, row.key)
 	return true, nil
 }
 
@@ -159,6 +171,10 @@ func (b *sortBuffer) removeTaken() {
 func (b *sortBuffer) Emit() {}
 
 func (b *sortBuffer) Save() error {
+	// Records that were read again after the offsets were moved back have been counted twice.
+	if b.isEmpty() {
+		b.count = 0
+	}
 	// A broker may reject the event time of an outlier, so the changelog has the wall-clock time.
 	now := b.now()
 	for n := range b.removed {
@@ -171,12 +187,13 @@ func (b *sortBuffer) Save() error {
 	return nil
 }
 
+// Committed restarts reading at the oldest unread row, because the added ones may precede the loaded ones.
 func (b *sortBuffer) Committed() {
 	b.removed = nil
 	if len(b.added) == 0 {
 		return
 	}
-	first := b.added[0].key
+	first := b.added[0].key // Save has sorted them
 	if len(b.loaded) > 0 {
 		b.from = b.loaded[0].key
 	} else if b.isExhausted {
@@ -226,27 +243,36 @@ func decodeSortedRecord(b []byte, r *record.Record) bool {
 	if size <= 0 {
 		return false
 	}
-	b = b[size:]
+	fields := sortFields{rest: b[size:]}
 	*r = record.Record{Timestamp: moldau.Timestamp(timestamp)}
-	isValid := cutSortField(&b, &r.Key) && cutSortField(&b, &r.Value)
-	for isValid && len(b) > 0 {
-		var h moldau.Header
-		isValid = cutSortField(&b, &h.Key) && cutSortField(&b, &h.Value)
-		r.Headers = append(r.Headers, h)
+	r.Key = fields.next()
+	r.Value = fields.next()
+	for len(fields.rest) > 0 {
+		key := fields.next()
+		value := fields.next()
+		r.Headers = append(r.Headers, moldau.Header{Key: key, Value: value})
 	}
-	return isValid
+	return !fields.isInvalid
 }
 
-// cutSortField moves the first field of b to field, and reports whether it is valid.
-func cutSortField(b, field *[]byte) bool {
-	length, size := binary.Varint(*b)
-	if size <= 0 || length < -1 || length > int64(len(*b)-size) {
-		return false
+// sortFields reads what appendSortField has written.
+type sortFields struct {
+	rest      []byte
+	isInvalid bool
+}
+
+func (f *sortFields) next() []byte {
+	length, size := binary.Varint(f.rest)
+	hasLength := size > 0 && length >= -1
+	if !hasLength || length > int64(len(f.rest)-size) {
+		*f = sortFields{isInvalid: true}
+		return nil
 	}
-	*b = (*b)[size:]
-	if length >= 0 {
-		*field = (*b)[:length:length]
-		*b = (*b)[length:]
+	f.rest = f.rest[size:]
+	if length < 0 {
+		return nil
 	}
-	return true
+	field := f.rest[:length:length]
+	f.rest = f.rest[length:]
+	return field
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/moldau/moldau"
 )
@@ -14,7 +15,7 @@ import (
 //     offset and the time of the partition, and never waits for the merge.
 //  2. The release time is the watermark of the source's group minus the grace period. Each task
 //     commits its own, and also takes the highest one that another task of the group has committed.
-//  3. The records before the release time are due. They enter the merge from the store, in timestamp
+//  3. The records before the committed one are due. They enter the merge from the store, in timestamp
 //     order. A partition without a due record is waited for as if it had one at its release time.
 //
 // All tasks reach the release time of any due record without further input, so none waits forever.
@@ -26,7 +27,7 @@ type InputSort struct {
 	Store string           // also names the sort in the status and the metrics
 }
 
-// sorter is the state of a sorted input partition. The only lane of that has the due records.
+// sorter is the state of a sorted input partition. The partition's only lane has the due records.
 type sorter struct {
 	InputSort
 	task        *Task
@@ -34,22 +35,41 @@ type sorter struct {
 	buffer      *sortBuffer
 	late        *DropCounters
 	releaseTime moldau.Timestamp // is committed as inputProgress.floor
-	readTime    moldau.Timestamp // the highest timestamp that reader has read
-	// The reader takes the records in chunks of limited size; see mayRead.
+	// The reader takes the records in chunks of limited size; see mayStartChunk.
 	chunkBytes int
 	chunkStart moldau.Timestamp // the time that the partition had at the start of the chunk
+	// stalledBytes is what has been read since the release time has last advanced.
+	stalledBytes int64
 }
 
-// The entries in the offset metadata of a sorted partition.
-const (
-	bufferedRecordsEntry = partitionEntryPrefix + "k"
-	readTimeEntry        = partitionEntryPrefix + "p"
-)
+// bufferedRecordsEntry is in the offset metadata of a sorted partition, and counts the records in its store.
+const bufferedRecordsEntry = partitionEntryPrefix + "k"
+
+// checkRemovedSortsAreEmpty returns an error if the plan would abandon buffered records.
+func (i *Instance) checkRemovedSortsAreEmpty(offsets []committedOffset) error {
+	for _, o := range offsets {
+		buffered := o.entries[bufferedRecordsEntry]
+		readsTopic := func(sub Subtopology) bool { return i.reads(&sub, o.Topic) }
+		isSorted := i.plan.SortsInputs && slices.ContainsFunc(i.plan.Subs, readsTopic)
+		if buffered > 0 && !isSorted {
+			return fmt.Errorf("the topology no longer sorts %v, of which SortInputs still holds %d records: let the "+
+				"previous version process them with RunToEnd, or with AdvanceWhenIdle while the producers pause; "+
+				"to drop them, run `moldau group delete %s --topic %s`",
+				o.TopicPartition, buffered, i.config.Application, o.Topic)
+		}
+	}
+	return nil
+}
 
 // openSorters must run after the inputs have been opened.
 func (t *Task) openSorters() error {
+	offsets := decodeOffsets(t.committed)
+	// An instance of another version may have run the task since this one has started.
+	if err := t.worker.instance.checkRemovedSortsAreEmpty(offsets); err != nil {
+		return err
+	}
 	committed := make(map[moldau.TopicPartition]entries)
-	for _, o := range decodeOffsets(t.committed) {
+	for _, o := range offsets {
 		committed[o.TopicPartition] = o.entries
 	}
 	for _, p := range t.inputs {
@@ -62,44 +82,37 @@ func (t *Task) openSorters() error {
 
 func (t *Task) openSorter(p *inputPartition, committed entries) error {
 	sort := p.source.Flow.Sort
-	buffered, wasSorted := committed[bufferedRecordsEntry]
-	if sort == nil && buffered > 0 {
-		return fmt.Errorf("the topology no longer calls SortInputs, which still holds %d records of %v: let the "+
-			"previous version process them with RunToEnd, or with AdvanceWhenIdle while the producers pause",
-			buffered, p.queue.TopicPartition)
-	}
 	if sort == nil {
 		return nil
 	}
 	s := &sorter{
-		InputSort:   *sort,
-		task:        t,
-		reader:      p.newInput(),
-		buffer:      newSortBuffer(t.Store(sort.Store), t.Now),
-		late:        t.DropCounters(sort.Store),
-		releaseTime: moldau.NoTimestamp,
-		readTime:    max(p.time, committed.get(readTimeEntry)),
-		chunkStart:  moldau.NoTimestamp,
+		InputSort:  *sort,
+		task:       t,
+		reader:     p.newInput(),
+		buffer:     newSortBuffer(t.Store(sort.Store), t.Now),
+		late:       t.DropCounters(sort.Store),
+		chunkStart: moldau.NoTimestamp,
 	}
 	p.sorter = s
 	p.queue.isSorted = true
-	p.lanes[0].isReleased = true
+	p.lanes[0].isFromSorter = true
 	p.prefetch = nil // the keys of a batch are not the next ones to be processed
 	t.sorters = append(t.sorters, s)
 	t.worker.instance.bufferedPartitions.Add(1)
 	t.RegisterCache(math.MaxInt /* order */, s.buffer.store, s.buffer)
-	if wasSorted {
-		s.releaseTime = p.committedProgress.floor
-		s.buffer.count = int64(buffered)
+	buffered, wasSorted := committed[bufferedRecordsEntry]
+	if !wasSorted {
+		p.committedProgress.floor = moldau.NoTimestamp // it is no release time
+		t.commitNeeded = true
+	}
+	s.releaseTime = p.committedProgress.floor
+	s.buffer.count = int64(buffered)
+	if p.source.Flow.ExtractsTimestamps {
+		s.buffer.newest = newNewestRows()
+	} else if wasSorted { // otherwise a tool may have erased the count
 		return nil
 	}
-	t.commitNeeded = true
-	return s.buffer.recount() // a tool may have erased the entries
-}
-
-func (s *sorter) addEntries(to entries) {
-	to[bufferedRecordsEntry] = moldau.Timestamp(s.buffer.count)
-	to[readTimeEntry] = s.readTime
+	return s.buffer.scan()
 }
 
 // bufferRecords moves up to limit records from the topics into the stores, and adds their number to *n.
@@ -111,8 +124,11 @@ func (t *Task) bufferRecords(limit int, n *int) error {
 			if *n >= limit || t.uncommitted.poisonHandled {
 				return nil
 			}
-			if !s.mayRead() {
-				continue
+			if s.isChunkFull() {
+				if !s.mayStartChunk() {
+					continue
+				}
+				s.startChunk()
 			}
 			if err := t.loadNext(s.reader); err != nil {
 				return err
@@ -127,27 +143,36 @@ func (t *Task) bufferRecords(limit int, n *int) error {
 	return nil
 }
 
-// mayRead keeps a partition from being read far ahead of the others and of the processing. A chunk
-// starts when the watermark has reached the start of the previous one, unless it depends on the chunk.
-func (s *sorter) mayRead() bool {
-	i := s.task.worker.instance
-	if s.chunkBytes <= i.perBufferedPartition()/2 {
-		return true
-	}
+func (s *sorter) isChunkFull() bool {
+	return s.chunkBytes > s.task.worker.instance.perBufferedPartition()/2
+}
+
+// mayStartChunk keeps a partition from being read far ahead of the others and of the processing. The
+// watermark must have reached the start of the full chunk, unless waiting for that could take forever.
+func (s *sorter) mayStartChunk() bool {
 	p := s.reader.inputPartition
-	latest := i.poller.latest.Load()
+	latest := s.task.worker.instance.poller.latest.Load()
 	if latest == nil || s.hasDueRecord() {
 		return false
 	}
 	group := latest.sourceGroups[p.source.Flow.Group]
 	holdsWatermark := group.heldBy == p.queue.TopicPartition
 	cannotAdvance := group.isIdle() || latest.isAtRunEnd(latest.partitions[group.heldBy])
-	if group.watermark < s.chunkStart && !holdsWatermark && !cannotAdvance {
-		return false
+	return group.watermark >= s.chunkStart || holdsWatermark || cannotAdvance
+}
+
+func (s *sorter) startChunk() {
+	i := s.task.worker.instance
+	wasWithinBudget := s.stalledBytes <= i.config.CacheBytes
+	s.stalledBytes += int64(s.chunkBytes)
+	if wasWithinBudget && s.stalledBytes > i.config.CacheBytes {
+		status := s.status(i.poller.latest.Load())
+		i.log("SortInputs is buffering more than CacheBytes because the watermark does not advance",
+			errors.New("check the producers of the partition that holds it, or keep the state on disk"),
+			"partition", s.reader.queue.TopicPartition, "held_by", status.HeldBy, "upstream", status.Upstream)
 	}
 	s.chunkBytes = 0
-	s.chunkStart = p.times().confirmed
-	return true
+	s.chunkStart = s.reader.times().confirmed
 }
 
 var errBehindSort = errors.New("SortInputs has already released later records, so this one is processed out of " +
@@ -158,13 +183,14 @@ var errBehindSort = errors.New("SortInputs has already released later records, s
 func (s *sorter) bufferRecord() {
 	t := s.task
 	in := s.reader
-	if lastReleased := s.releaseTime - 1; in.Time < lastReleased {
+	lastReleased := s.releaseTime - 1
+	if in.Time < lastReleased {
 		t.In = in
 		s.late.countOutOfOrder(errBehindSort)
 		t.In = nil
 	}
-	s.readTime = max(s.readTime, in.Time)
-	s.chunkBytes += s.buffer.add(&in.raw, in.Time)
+	size := s.buffer.add(&in.raw, in.Time)
+	s.chunkBytes += size
 	t.advanceSource(in)
 	t.lastInput = in
 	t.bufferedInRound++
@@ -192,12 +218,23 @@ func (s *sorter) advanceReleaseTime() {
 		s.releaseTime = max(s.releaseTime, group.releaseTime(s.currentGrace()))
 	}
 	if !p.progress().equal(before) {
+		s.stalledBytes = 0
 		t.worker.progressed = true
+		s.requestCommitInBacklog()
+	}
+}
+
+// requestCommitInBacklog keeps a reader that has paused from waiting for the commit interval.
+func (s *sorter) requestCommitInBacklog() {
+	if s.isChunkFull() {
+		s.buffer.store.RequestCommit()
 	}
 }
 
 // releasesAll reports whether App.RunToEnd has read all input of the source's group.
-func (s *sorter) releasesAll() bool { return s.reader.run.releasesAll() }
+func (s *sorter) releasesAll() bool {
+	return s.reader.run.releasesAll() && s.task.worker.instance.config.runsToEnd()
+}
 
 func (s *sorter) currentGrace() moldau.Timestamp {
 	if s.releasesAll() {
@@ -206,20 +243,37 @@ func (s *sorter) currentGrace() moldau.Timestamp {
 	return s.Grace
 }
 
-// lastDueTime returns the highest timestamp that a due record can have.
+// lastDueTime returns the highest timestamp that a due record can have. Only committed values count, so that
+// a poll which follows the results of a record shows that it was due; see cutTracker.evaluate.
 func (s *sorter) lastDueTime() moldau.Timestamp {
-	if s.releasesAll() {
+	committed := &s.reader.committedProgress
+	if s.releasesAll() && committed.run.releasesAll() {
 		return maxTimestamp
 	}
-	return s.releaseTime - 1
+	return committed.floor - 1
 }
 
-func (s *sorter) hasDueRecord() bool { return s.buffer.oldest() <= min(s.lastDueTime(), maxMergeTime) }
+// hasDueRecord reports whether a record is due, or will be after the next commit.
+func (s *sorter) hasDueRecord() bool {
+	if s.releasesAll() {
+		return !s.buffer.isEmpty()
+	}
+	return s.buffer.oldest() < s.releaseTime
+}
+
+// wakeForDueRecords gives the task another round if a commit has made records due.
+func (t *Task) wakeForDueRecords() {
+	for _, s := range t.sorters {
+		if s.hasDueRecord() && !s.reader.lanes[0].ready {
+			t.worker.progressed = true
+		}
+	}
+}
 
 // watermark returns the lowest timestamp that the operators still expect from the partition.
 func (s *sorter) watermark() moldau.Timestamp {
 	ofTopic := max(s.reader.watermark-s.currentGrace(), moldau.NoTimestamp)
-	return min(ofTopic, s.releaseTime, s.buffer.oldest())
+	return min(ofTopic, s.reader.committedProgress.floor, s.buffer.oldest())
 }
 
 // loadDueRecord is loadNext for the lane of a sorted partition.
@@ -239,30 +293,24 @@ func (t *Task) loadDueRecord(in *Input) error {
 		if t.decodeOrFail(in) {
 			in.ready = true
 			in.key = mergeKey{time: min(in.Time, maxMergeTime), order: in.order}
-		} else if err := t.handleFailure(in); err != nil {
-			return err
-		} else {
-			in.advance() // skip the failed record
+			t.In = nil
+			return nil
 		}
+		if err := t.handleFailure(in); err != nil {
+			return err
+		}
+		in.advance() // skip the failed record
 		t.In = nil
 	}
 	return nil
 }
 
-// SortedTime returns the event time by which the record that is being decoded has been sorted, if it has.
+// SortedTime returns the event time of the record that is being decoded, if that comes from a sorter.
 func (in *Input) SortedTime() (moldau.Timestamp, bool) {
-	if !in.isReleased {
+	if !in.isFromSorter {
 		return 0, false
 	}
 	return in.sorter.buffer.taken.time(), true
-}
-
-// partitionTime returns the highest timestamp that precedes the next record in the topic, or 0.
-func (p *inputPartition) partitionTime() moldau.Timestamp {
-	if p.sorter != nil {
-		return max(0, p.sorter.readTime)
-	}
-	return max(0, p.time)
 }
 
 // status returns the release time as the watermark of an operator.

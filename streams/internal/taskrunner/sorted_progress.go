@@ -14,6 +14,7 @@ import (
 // sortProgress is the state of the sorted partitions of one Flow.Group in a snapshot.
 type sortProgress struct {
 	releaseTime moldau.Timestamp // the highest one
+	releasesAll bool             // some partition does, at the end of App.RunToEnd
 	isFinal     bool             // it no longer advances in the bounded run
 }
 
@@ -32,7 +33,9 @@ func (s *progressSnapshot) collectSortProgress() {
 		if p.isSorted() {
 			progress.releaseTime = max(progress.releaseTime, p.floor)
 		}
-		progress.isFinal = progress.isFinal && p.run.number == s.run && p.run.stage != reading
+		hasFinalWatermark := p.run.number == s.run && p.run.stage != reading
+		progress.isFinal = progress.isFinal && hasFinalWatermark
+		progress.releasesAll = progress.releasesAll || (hasFinalWatermark && p.run.releasesAll())
 		s.sorts[source.Group] = progress
 	}
 }
@@ -70,6 +73,56 @@ func (p inputProgress) sortedBound(run int64) moldau.Timestamp {
 		return p.head
 	}
 	return min(p.head, p.floor)
+}
+
+// A record in a repartition topic may have a timestamp after the release time, for example from a processor.
+// It must not block its lane until that time. So a sorted partition is exhausted for a cut once it has
+// delivered all that was due when the records of the cut were written.
+
+// exhausts reports whether that holds for a partition with the given sortedBound. sorts may be nil.
+func exhausts(bound moldau.Timestamp, sorts map[int]sortProgress, source *Flow) bool {
+	group, isKnown := sorts[source.Group]
+	return isKnown && !group.releasesAll && bound >= group.releaseTime
+}
+
+// pendingSorted is like pendingInput for a sorted partition.
+func (c *cutTracker) pendingSorted(p partitionProgress, source *Flow, run int64) moldau.Timestamp {
+	if !p.isSorted() { // its task has yet to commit
+		return moldau.NoTimestamp
+	}
+	bound := p.sortedBound(run)
+	if exhausts(bound, c.sorts, source) {
+		return maxTimestamp
+	}
+	return bound
+}
+
+// boundOfSorter is Input.bound for the lane of a sorted partition.
+func (in *Input) boundOfSorter(latest *progressSnapshot, accept func(*cut) bool) (moldau.Timestamp, *cut) {
+	bound := in.progress().sortedBound(latest.run)
+	for _, c := range latest.cuts {
+		if exhausts(bound, c.sorts, in.source.Flow) && accept(c.cut) {
+			return maxTimestamp, c.cut
+		}
+	}
+	return bound, nil
+}
+
+// deriveSortedBounds sets s.sortedBounds.
+func (s *progressSnapshot) deriveSortedBounds() {
+	if len(s.sorts) == 0 {
+		return
+	}
+	endless := cutTracker{repartitionEnds: make(map[moldau.TopicPartition]moldau.Offset)}
+	s.sortedBounds = &cutProgress{bounds: endless.laneBounds(s, s.run)}
+}
+
+// bufferedTime returns the lowest timestamp in the store of a sorted partition, or maxTimestamp.
+func (o committedOffset) bufferedTime() moldau.Timestamp {
+	if o.entries[bufferedRecordsEntry] <= 0 {
+		return maxTimestamp
+	}
+	return o.progress.head
 }
 
 // isDrained reports whether the partition has delivered all records that are due in the bounded run.

@@ -309,7 +309,7 @@ func (t *Task) advanceToRecord(in *Input) error {
 		}
 	}
 	// Watermarks start at the input topics, so only their records move a source's time.
-	if !in.source.Internal && !in.isReleased {
+	if !in.source.Internal && !in.isFromSorter {
 		t.advanceSource(in)
 	}
 	if !t.mayHaveSuspendedRecords() {
@@ -426,7 +426,7 @@ func (t *Task) RunBuffered(node string, buffered *record.Record, send func()) {
 		return
 	}
 	t.worker.pacer.emitted++ // the pacer sizes the next commit by this count
-	t.noteReleased(nil /* input */, buffered)
+	t.noteHandled(nil /* input */, buffered)
 	recordFailure := t.failure
 	outer := t.update
 	t.failure = operatorFailure{}

@@ -312,7 +312,8 @@ func (u *upstreamPoll) holdsRecordsBack(inputs []committedOffset, watermark mold
 		confirmed := o.entries.get(confirmedTimeEntry)
 		latest := o.entries.get(latestTimeEntry) // with the last record
 		// The last record counts unless its timestamp is in the future.
-		return watermark < plausibleTime(confirmed, latest, u.futureThreshold)
+		reached := plausibleTime(confirmed, latest, u.futureThreshold)
+		return watermark < reached || o.bufferedTime() <= reached
 	})
 }
 

@@ -97,13 +97,15 @@ func (u *upstreamPoll) backlogOf(inputs []committedOffset, polled upstreamInputs
 		// A partition in which a bounded run has just found records is not idle either.
 		activeAt, isBounded := o.entries[activeAtEntry]
 		isActive := isBounded && saturate.Millis(now-activeAt) < u.instance.config.IdleTimeout
-		if !hasBacklog && !isActive {
+		hasDueRecords := o.bufferedTime() < o.progress.floor
+		if !hasBacklog && !isActive && !hasDueRecords {
 			continue
 		}
 		backlog.exists = true
-		backlog.from = min(backlog.from, o.progress.floor)
+		from := min(o.progress.floor, o.bufferedTime())
+		backlog.from = min(backlog.from, from)
 		if _, isSkipping := o.entries[emptySinceEntry]; !isSkipping {
-			backlog.withoutSkipping = min(backlog.withoutSkipping, o.progress.floor)
+			backlog.withoutSkipping = min(backlog.withoutSkipping, from)
 		}
 	}
 	return backlog
