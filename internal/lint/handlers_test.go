@@ -56,7 +56,7 @@ func parseAPI(t *testing.T) (routes map[string]route, headers map[string]handler
 			continue
 		}
 		base := strings.TrimSuffix(path.Base(s.path), ".go")
-		if base == "routes" {
+		if strings.HasPrefix(base, "routes_") {
 			parseRoutes(s, routes)
 		}
 		if base[0] < '0' || base[0] > '9' {
@@ -73,7 +73,7 @@ func parseAPI(t *testing.T) (routes map[string]route, headers map[string]handler
 		headers[strings.ToLower(h.name)] = h
 	}
 	if len(routes) == 0 {
-		t.Errorf("no routing table found in %s/routes.go", apiDir)
+		t.Errorf("no routing table found in %s/routes_*.go", apiDir)
 	}
 	return routes, headers
 }

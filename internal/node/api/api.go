@@ -1,5 +1,5 @@
 // Package api implements the broker's Kafka request handlers. Each API key has one file, whose name
-// starts with the key's number. The routing table in routes.go lists the supported keys and
+// starts with the key's number. The routing tables in routes_*.go list the supported keys and
 // versions.
 //
 // A handler decodes its request, authorizes it, resolves topic names against an immutable metadata
@@ -238,7 +238,7 @@ func New(opt Options) *Handlers {
 		ScheduleISRUpdate: opt.ScheduleISRUpdate,
 	}
 	h.ClientMetrics = clientmetrics.NewReceiver(opt.Env, h.image, opt.Config.Broker.ClientMetrics)
-	h.bindRoutes(routes[:])
+	h.bindRoutes(routes)
 	return h
 }
 

@@ -1,0 +1,35 @@
+package api
+
+import (
+	"github.com/moldau/moldau/internal/node/transactions"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// privateRoutes lists the handlers of Moldau's private API keys, which only other nodes send. They
+// are served on every listener, in version 0, on internal connections: those on which a node of
+// this cluster has identified itself with the private request Hello. Hello and the requests with
+// which a node finds its cluster are served before they reach this table.
+var privateRoutes = map[wire.Key]handler{
+	// Raft messages of the metadata quorum, without and with a response.
+	wire.QuorumMessage: quorumMessage,
+	wire.QuorumRequest: quorumRequest,
+	// A broker checks the open transactions of its partitions with their coordinators, or has the
+	// producers of partitions that may have lost records fenced.
+	wire.CheckTxnParticipants: coordinatorQuery((*transactions.Cluster).ServeCheckParticipants),
+	wire.ReportDataLoss:       coordinatorQuery((*transactions.Cluster).ServeReportDataLoss),
+	// A broker reaches the share coordinators of this one.
+	wire.AccessShareState: accessShareState,
+	// A follower ends the wait of its own Fetch.
+	wire.WakeFetch: wakeFetch,
+	// A share coordinator has this broker load share partitions whose stored state has work left,
+	// such as dead letters to write, although no member fetches from them.
+	wire.LoadSharePartitions: loadSharePartitions,
+	// A follower has the leader check records that arrived corrupt.
+	wire.VerifyLog: verifyLog,
+	// The leader of a share partition appends to a dead-letter topic.
+	wire.WriteDeadLetters: writeDeadLetters,
+	// A node has the active controller change the schema registry.
+	wire.AccessRegistry: accessRegistry,
+	// A node asks a voter whether a Kerberos login is a replay.
+	wire.AdmitKerberosLogin: admitKerberosLogin,
+}
