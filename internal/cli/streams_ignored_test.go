@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"log/slog"
 	"strings"
 	"testing"
 	"time"
@@ -20,18 +19,7 @@ func TestStreamsShowsIgnoredPartitions(t *testing.T) {
 	name := "ignoring-" + topic
 	b := streams.NewBuilder()
 	streams.Source(b, topic, serde.String, serde.String).GroupByKey().Count(streams.Materialized("counts"))
-	topology, err := b.Build()
-	if err != nil {
-		t.Fatal(err)
-	}
-	app, err := streams.New(topology, streams.Config{
-		ApplicationID: name,
-		Brokers:       []string{strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")},
-		Logger:        slog.New(slog.DiscardHandler),
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	app := newQuietApp(t, s.env[1], b, streams.Config{ApplicationID: name})
 	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 	runErr := make(chan error, 1)
 	go func() { runErr <- app.Run(ctx) }()
