@@ -38,7 +38,7 @@ const (
 // Conditions returns the conditions of a PartitionProblem, the most serious first.
 func Conditions() []string { return []string{Offline, Corrupt, UnderMinISR, UnderReplicated} }
 
-// PartitionProblem is a partition that has a replica that is faulty or out of sync.
+// PartitionProblem describes a partition with a faulty or out-of-sync replica.
 type PartitionProblem struct {
 	Topic       string  `json:"topic"`
 	Partition   int32   `json:"partition"`
@@ -53,11 +53,11 @@ type PartitionProblem struct {
 // voterSilenceMax is how long a voter may be silent before it counts as down.
 const voterSilenceMax = 3 * time.Second
 
-// Health checks the brokers, their disks, the metadata quorum and the replicas of all partitions. A replica that
-// a reassignment is adding is not a problem. A broker that runs, but that this client cannot reach,
-// is a problem in Nodes only: its replicas count as the metadata shows them.
+// Health checks the brokers, their disks, the metadata quorum and the replicas of all partitions.
+//
+// A replica that a reassignment is adding may be behind without being reported. A running broker
+// that this client cannot reach is reported in Nodes, but its partitions are not.
 func (cl *Client) Health(ctx context.Context) (Health, error) {
-	// A survey has the metadata, the quorum, and the outcome of a probe of each broker.
 	s, err := cl.survey(ctx)
 	if err != nil {
 		return Health{}, err
@@ -66,8 +66,7 @@ func (cl *Client) Health(ctx context.Context) (Health, error) {
 	return s.health(ctx, s.readReplicas(ctx))
 }
 
-// health turns the survey (the metadata, the quorum and a probe of each broker) and the details of
-// the replicas into a Health.
+// health lists the problems in the metadata, the quorum, the probes of the brokers and the replicas.
 func (s *survey) health(ctx context.Context, replicas replicaDetails) (Health, error) {
 	h := Health{Nodes: []string{}, Partitions: []PartitionProblem{}}
 	if errors.Is(s.quorumErr, kerr.ClusterAuthorizationFailed) {
@@ -79,38 +78,33 @@ func (s *survey) health(ctx context.Context, replicas replicaDetails) (Health, e
 	} else {
 		h.Nodes = append(h.Nodes, quorumProblems(s.quorum)...)
 	}
-	// suspected has a sentence for each running broker that the active controller regards as
-	// unhealthy, or whose disk hangs. disabled says for each broker that is down or cannot serve
-	// its replicas what is wrong with it.
-	suspected, disabled := s.suspectProblems(ctx)
-	h.Nodes = append(h.Nodes, suspected...)
+	// A running broker is suspect if its disk hangs or the active controller finds it unhealthy.
+	suspectProblems, unavailable := s.suspectProblems(ctx)
+	h.Nodes = append(h.Nodes, suspectProblems...)
 	h.Nodes = append(h.Nodes, replicas.storageProblems...)
 	for _, t := range s.meta.Topics.Sorted() {
 		for _, p := range t.Partitions.Sorted() {
 			adding := replicas.adding[t.Topic][p.Partition]
-			if problem, ok := diagnose(p, disabled, replicas.faults, adding, replicas.minISR[t.Topic]); ok {
+			if problem, ok := diagnose(p, unavailable, replicas.faults, adding, replicas.minISR[t.Topic]); ok {
 				h.Partitions = append(h.Partitions, problem)
 			}
 		}
 	}
-	// These are the leaderless partitions whose election waits for a broker. After an error, they
-	// are still listed above, only without advice.
+	// If this request fails, the partitions without a leader are reported without advice.
 	pending, _ := s.client.pendingElections(ctx, s.meta, replicas.faults)
 	h.Nodes = append(h.Nodes, electionAdvice(pending)...)
-	// A broker "sets aside" records that it removes from a partition although they may have been
-	// acknowledged: it keeps them on disk until an operator decides about them.
+	// A broker that removes possibly acknowledged records from a partition keeps them on disk. They
+	// are a problem until an operator decides what to do with them.
 	h.Nodes = append(h.Nodes, s.client.setAsideProblems(ctx, s.responding())...)
 	h.Warnings = s.client.brokerWarnings(ctx, s.responding())
 	h.Warnings = append(h.Warnings, replicas.spaceWarnings...)
-	// Warn about nodes whose build does not support the cluster's level of the feature
-	// moldau.version.
 	h.Warnings = append(h.Warnings, s.buildWarnings()...)
 	h.Healthy = len(h.Nodes) == 0 && len(h.Partitions) == 0
 	return h, ctx.Err()
 }
 
-// brokerProblems returns a sentence for each broker that is down or unreachable, and one for the
-// partitions that only this client cannot use.
+// brokerProblems returns a sentence for each broker that is down or unreachable. A last sentence
+// counts the partitions whose leader is running but unreachable.
 func (s *survey) brokerProblems() (problems []string) {
 	for _, b := range s.brokers {
 		if problem := s.problem(b); problem != "" {
@@ -135,8 +129,8 @@ func (s *survey) brokerProblems() (problems []string) {
 	return problems
 }
 
-// replicaDetails holds what diagnose needs besides the metadata. What could not be read is missing,
-// and the partition is then reported as under-replicated.
+// replicaDetails holds what diagnose needs besides the metadata. If a request for these details
+// fails, diagnose reports the affected partitions as under-replicated.
 type replicaDetails struct {
 	faults Faults                       // the replicas that their brokers report as offline or corrupt
 	adding map[string]map[int32][]int32 // by topic and partition, the replicas that a reassignment adds
@@ -149,10 +143,8 @@ type replicaDetails struct {
 func (s *survey) readReplicas(ctx context.Context) (r replicaDetails) {
 	r.faults = s.client.faultsOn(ctx, s.responding())
 	r.storageProblems, r.spaceWarnings = s.client.storageProblems(ctx, s.responding())
-	// s.down says for each broker that is down what is wrong with it. To save requests, the further
-	// details are read only for the partitions with a problem. A partition whose only problem is a
-	// running broker that cannot serve is not among them, and so is never reported as
-	// under-min-isr.
+	// To save requests, read the remaining details only for degraded partitions. s.down omits suspect
+	// brokers, so a suspect broker alone never makes a partition under-min-isr.
 	degradedPartitions := degraded(s.meta.Topics, s.down, r.faults)
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
@@ -243,9 +235,10 @@ func (c *ProblemCounts) add(t kadm.TopicDetail, down map[int32]string, faults Fa
 }
 
 // diagnose reports whether a partition has a problem. It does not trust the ISR alone, because the
-// ISR cannot change while the quorum has no leader. down says, for each broker that does not count
-// as in sync, what is wrong with it. adding has the replicas that a reassignment adds. With a
-// minISR of 0, the condition is never UnderMinISR.
+// ISR cannot change while the quorum has no leader.
+//
+// down maps each unavailable broker to the reason. adding lists the replicas that a reassignment
+// adds. A minISR of 0 disables the check for UnderMinISR.
 func diagnose(
 	p kadm.PartitionDetail, down map[int32]string, faults Faults, adding []int32, minISR int,
 ) (PartitionProblem, bool) {

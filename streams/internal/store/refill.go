@@ -14,41 +14,40 @@ import (
 
 // A refill repairs a changelog that has lost records, by writing the local rows to it again.
 //
-// The engine (the local key-value database) holds only committed rows, together with the offset and
-// hash of the last changelog record that they include. A task commits the same with its input
-// offsets, as a checkpoint. If the two agree, the rows are the state that belongs to those offsets,
-// whatever has happened to the changelog.
+// The local database holds only committed rows. It also records the offset and hash of the last
+// changelog record that it has applied. A task commits that offset and hash with its input offsets,
+// as a checkpoint. If the database matches the checkpoint, its rows are the right state for those
+// input offsets, even if the changelog is damaged.
 //
-// That holds only if the rows have not missed earlier records. So neither a restore nor a standby
-// starts to read a changelog that lacks records which the checkpoint assumes.
+// This assumes that the database has applied all earlier records too. Restores and standbys
+// therefore refuse to read a changelog that has lost records before the checkpoint.
 
 // refill is the work that Restore leaves for Refill.
 type refill struct {
 	cause string // how the changelog has lost records, for the log
-	// discards is set if the refill empties the store instead, because it has missed updates while
-	// the topology did not have it. Store.Discard has deleted the rows, so the refill writes only a
-	// tombstone for each key of the changelog.
+	// discards is set if the store is stale, because the application has run without it.
+	// Store.Discard has deleted its rows, so the refill writes only tombstones.
 	discards bool
-	// obsolete has the keys that the changelog has and the store has not, with their timestamps.
+	// obsolete has the timestamp of each key that is in the changelog but not in the store.
 	obsolete map[string]moldau.Timestamp
 	now      moldau.Timestamp
 }
 
-// refillCommitBytes limits a transaction of a refill, which must not exceed the transaction timeout.
+// refillCommitBytes keeps each transaction of a refill small enough to end before its timeout.
 const refillCommitBytes = 4 << 20
 
 // recordOverheadBytes estimates what a record takes in a batch besides its key and value.
 const recordOverheadBytes = 16
 
-// hasRowsOf reports whether the local rows end with the last record of c, in the same topic.
+// hasRowsOf reports whether the local rows match c: they have the same topic and last record.
 func (s *Store) hasRowsOf(c checkpoint) bool {
 	hasLastRecord := c.last.isKnown() && c.last == s.last
 	return hasLastRecord && !areDifferentTopics(c.topicHash, hashTopicID(s.changelogID))
 }
 
-// canRefill reports whether the local rows may replace a changelog that has lost records. If the
-// same topic merely ends too early, a deposed leader may have responded. An administrator must then
-// first confirm the loss with `moldau streams accept`.
+// canRefill reports whether the local rows may replace a changelog that has lost records. A
+// changelog can also seem too short because a deposed leader has responded. If that is possible, an
+// administrator must first confirm the loss with `moldau streams accept`.
 func (s *Store) canRefill(c checkpoint, bounds cluster.Bounds, current ident.TopicID) bool {
 	// The layouts differ if a setting such as the window size has changed since the rows were
 	// written.
@@ -57,7 +56,7 @@ func (s *Store) canRefill(c checkpoint, bounds cluster.Bounds, current ident.Top
 	return isIntact && (c.isAccepted || !mayBeDeposed)
 }
 
-// prepareRefill reads what is left of the changelog. It does not change the engine, so an
+// prepareRefill reads what is left of the changelog. It does not change the local rows, so an
 // interrupted refill starts again.
 func (s *Store) prepareRefill(ctx context.Context, bounds cluster.Bounds, r *refill) error {
 	r.obsolete = make(map[string]moldau.Timestamp)
@@ -80,7 +79,6 @@ func (s *Store) prepareRefill(ctx context.Context, bounds cluster.Bounds, r *ref
 		}
 		at = next
 	}
-	// recent holds the last record that was seen. Its method take returns that offset and hash.
 	if s.recent.isSet {
 		s.last = s.recent.take(s.last.end)
 	}
@@ -88,9 +86,8 @@ func (s *Store) prepareRefill(ctx context.Context, bounds cluster.Bounds, r *ref
 	s.position = bounds.HighWatermark
 	s.start = bounds.LogStart  // the first offset that the store needs
 	s.purged = bounds.LogStart // the records below it need no DeleteRecords
-	// endWhenEmpty is where the changelog ended when the store was last empty. A replay may ignore
-	// what compaction has removed below that offset, because a missed tombstone had no row to
-	// delete. This store keeps its rows, so a missed tombstone matters at any offset.
+	// A restore may miss compacted tombstones below endWhenEmpty, because the store had no rows to
+	// delete then. A refilled store keeps its rows, so it must not miss any tombstone.
 	s.endWhenEmpty = 0
 	s.caughtUpAt = r.now
 	s.refill = r
@@ -177,10 +174,11 @@ func (s *Store) Refill(streamTime moldau.Timestamp, commit func() error) error {
 	return nil
 }
 
-// defaultTime returns the timestamp with which a refill writes rows that have none. It is the stream
-// time, because a time to live that is added later counts from there. The wall clock is the
-// substitute, and is also used for windows, whose changelog may be subject to retention. It is
-// also the limit, because brokers reject records from the future.
+// defaultTime returns the timestamp that a refill gives to rows without one.
+//
+// It prefers the stream time, because a time to live that is added later counts from this timestamp.
+// Windows get the wall-clock time, so that the topic's retention does not delete them early. The
+// result is never in the future, because brokers reject such records.
 func (s *Store) defaultTime(streamTime, now moldau.Timestamp) moldau.Timestamp {
 	if streamTime == moldau.NoTimestamp || s.spec.TimeSuffixLen > 0 {
 		return now
