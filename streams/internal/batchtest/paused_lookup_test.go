@@ -144,3 +144,25 @@ func TestTableWaitsForTheStoppedWriterOfALookup(t *testing.T) {
 		r.expectKeys()
 	})
 }
+
+// A delayed stream follows the table while it is idle. That releases its records before their rows
+// expire, but makes its next record late. See docs/adr/0075.
+func TestPausedDelayedStreamFollowsAnExpiringTable(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	b := streams.NewBuilder()
+	counts := streams.CountWindows(byKey(textSource(b, "in")), streams.Tumbling(time.Minute), streams.EmitFinal())
+	toWord := func(w streams.Windowed[string], _ int64) (string, string) { return w.Key, w.Key }
+	table, _ := expiringRows(textSource(b, "other"))
+	streams.JoinTable(streams.Map(counts.ToStream(), toWord), table, keepRow).To("out")
+	r.put("other", 0, minute(0), "a")
+	r.start(1, build(t, b).Plan(), textConfig())
+	r.putBacklog(1)
+	r.putRange("other", 40, 42, "b")
+	r.advance(2 * idleTimeout)
+	r.expectLate(0)
+	r.putBacklog(2)
+	r.runBounded(false /* keepOpen */)
+	r.expectKeys("a")
+	r.expectLate(1)
+}
