@@ -14,7 +14,7 @@ import (
 type lateReads struct {
 	task *taskrunner.Task
 	last lateRead // several reads for one record count once
-	// lookup is set while a stream-table join or a processor reads a table for a record.
+	// lookup is set while a stream-table join or a processor reads a table.
 	lookup activeLookup
 	// viewTime is set while a join reads a table that is ahead of it, through a view that hides the
 	// table's later updates and deletions. It is the time of the latest update that the view shows.
@@ -48,10 +48,16 @@ func (l *lateReads) beginLookup(reader *node, ts moldau.Timestamp) {
 
 func (l *lateReads) endLookup() { l.lookup.reader = nil }
 
-func (l *lateReads) isLookingUp() bool { return l.lookup.reader != nil && !l.task.InTimer() }
+// isLookingUp reports whether a table is being read for an event time. A wall-clock timer has none.
+func (l *lateReads) isLookingUp() bool {
+	return l.lookup.reader != nil && l.task.IsLookupOrderDefined()
+}
 
 // count counts a read at readTime that may have missed state of the given operator.
 func (l *lateReads) count(operator string, readTime moldau.Timestamp) {
+	if l.task.InTimer() && !l.isLookingUp() { // a timer trails the watermark without any late record
+		return
+	}
 	if l.markLate(readTime) {
 		l.task.DropCounters(operator).PartlyLate()
 	}
@@ -78,7 +84,7 @@ func (l *lateReads) exemptUpdate() { l.markLate(moldau.NoTimestamp) }
 // NoTimestamp. It reports whether to count the record.
 func (l *lateReads) markLate(readTime moldau.Timestamp) bool {
 	isExpiryTombstone := taskDeletionTime(l.task).ok // a table is emitting the deletion of an expired row
-	if l.task.InTimer() || isExpiryTombstone {       // both trail the watermark without any late record
+	if !l.task.IsLookupOrderDefined() || isExpiryTombstone {
 		return false
 	}
 	in := l.task.In

@@ -96,12 +96,25 @@ func (c *entryCache[K, V]) lookUpRow(entry *cacheEntry[K, V]) (Opt[V], moldau.Ti
 	if update := c.stragglers.find(entry.rawKey, ts); update != nil {
 		return update.value, update.time
 	}
-	if entry.present || entry.dirty {
-		c.order.checkLookup(entry.time)
-	} else {
-		c.order.checkLookup(max(entry.time, c.order.evictedDeletion))
-	}
+	c.order.checkLookup(c.lastChange(entry))
 	return Opt[V]{entry.value, entry.present}, entry.time
+}
+
+// lastChange returns the timestamp of the last update or deletion of the key of entry. The store has
+// no tombstones, so the result for an absent key is an upper bound. c.order must be set.
+func (c *entryCache[K, V]) lastChange(entry *cacheEntry[K, V]) moldau.Timestamp {
+	if entry.present || entry.dirty {
+		return entry.time
+	}
+	return max(entry.time, c.order.evictedDeletion)
+}
+
+// recordDecision notes that the table's own operator has acted on the row as it was at ts, in a way
+// that the row's timestamp may not show. Like a lookup, that makes earlier updates late.
+func (c *entryCache[K, V]) recordDecision(entry *cacheEntry[K, V], ts moldau.Timestamp) {
+	if c.order != nil {
+		c.order.recordLookup(&entry.lookedUpAt, ts)
+	}
 }
 
 // checkUpdateOrder checks an update of entry with the timestamp ts.
@@ -124,15 +137,14 @@ func (c *entryCache[K, V]) forgetOrder(entry *cacheEntry[K, V]) {
 	}
 }
 
-// checkReplacement counts a record that replaces a row with a higher timestamp. A producer may intend
-// that, but among the tasks that write a topic it is a matter of timing.
-func (w *tableWriter[K, V]) checkReplacement(row *cacheEntry[K, V], ts moldau.Timestamp) {
-	order := w.cache.order
-	if order == nil || ts >= row.time {
+// checkReplacement counts a record that replaces a row or a tombstone with a higher timestamp. A
+// producer may intend that, but among the tasks that write a topic it is a matter of timing.
+func (c *entryCache[K, V]) checkReplacement(row *cacheEntry[K, V], ts moldau.Timestamp) {
+	if c.order == nil || ts >= c.lastChange(row) {
 		return
 	}
-	if w.task.IsRecordFromTask() {
-		order.late.countUpdateOutOfOrder(order.table)
+	if c.order.late.task.IsRecordFromTask() {
+		c.order.late.countUpdateOutOfOrder(c.order.table)
 	}
 }
 
@@ -208,6 +220,16 @@ func (w *tableWriter[K, V]) aggregateTime(row *cacheEntry[K, V], ts moldau.Times
 		taskLateReads(w.task).countUpdateOutOfOrder(w.node.name)
 	}
 	return row.time
+}
+
+// checkDeletion must be called before a record at ts deletes the aggregate in row. The next
+// aggregate of the key starts empty, so each record must be on the right side of the deletion.
+func (w *tableWriter[K, V]) checkDeletion(row *cacheEntry[K, V], ts moldau.Timestamp) {
+	if row.present {
+		w.cache.recordDecision(row, row.time)
+	}
+	w.cache.checkUpdateOrder(row, ts)
+	w.cache.recordDecision(row, ts)
 }
 
 // joinOrder checks the order of the two sides of a table join whose results are stored and looked

@@ -8,6 +8,9 @@ import (
 
 // describeLookupOrder marks the stores and nodes that check the order of lookups and updates.
 func (g *flowGraph) describeLookupOrder() {
+	for _, n := range g.nodes {
+		n.feedsLookedUpStore = slices.ContainsFunc(g.downstream(n)[1:], g.hasLookedUpStore)
+	}
 	for _, writer := range g.nodes {
 		table := writer
 		if writer.cogroup != nil {
@@ -16,13 +19,14 @@ func (g *flowGraph) describeLookupOrder() {
 		if !table.isTable || len(writer.stores) == 0 {
 			continue
 		}
-		// An aggregation with a time to live looks up its own rows, to see whether they have expired.
-		if table.restartsAggregates || g.hasLookedUpStore(writer) {
+		// An aggregate that can end depends on the order of its records, even without lookups.
+		endsAggregates := table.restartsAggregates || table.deletesAggregates
+		// A downstream store cannot tell from the updates of these tables that their input was out of order.
+		hidesDisorder := table.storesRecords || table.regroupsRows
+		checksForOtherStore := hidesDisorder && table.feedsLookedUpStore
+		if endsAggregates || checksForOtherStore || g.hasLookedUpStore(writer) {
 			writer.stores[0].lookedUpTable = table
 		}
-	}
-	for _, n := range g.nodes {
-		n.feedsLookedUpStore = slices.ContainsFunc(g.downstream(n)[1:], g.hasLookedUpStore)
 	}
 }
 

@@ -73,6 +73,8 @@ type node struct {
 	bufferGrace            moldau.Timestamp  // of that buffer
 	readsVersionedTable    bool              // a join that finds the row as of each record's timestamp
 	restartsAggregates     bool              // an aggregation with a time to live
+	deletesAggregates      bool              // added by AggregateOpt
+	regroupsRows           bool              // an aggregation of a GroupedTable, or a TopN
 	feedsLookedUpStore     bool              // its results reach the store of another table that is looked up
 	indexesStragglers      bool              // a table with a stragglerIndex
 	deletesExpiredRows     bool              // a table that deletes its rows by event time

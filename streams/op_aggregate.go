@@ -34,11 +34,14 @@ func Aggregate[K, V, A any](
 }
 
 // AggregateOpt is like Aggregate, but f may return None to delete the row, as when an open order is
-// closed. The next record for that key starts again from initializer() (ST-11).
+// closed. The next record for that key starts again from initializer() (ST-11). A record that is
+// out of order across such a deletion is still aggregated, and is counted as late.
 func AggregateOpt[K, V, A any](
 	g GroupedStream[K, V], initializer func() A, f func(K, V, A) Opt[A], opts ...AggregateOption,
 ) Table[K, A] {
-	return aggregate(g, "KSTREAM-AGGREGATE-", nil /* values */, optAggregator(initializer, f), opts)
+	t := aggregate(g, "KSTREAM-AGGREGATE-", nil /* values */, optAggregator(initializer, f), opts)
+	t.out.node.deletesAggregates = true
+	return t
 }
 
 func counter[K, V any](_ K, _ V, n Opt[int64]) Opt[int64] { return Some(n.value + 1) }
@@ -113,7 +116,11 @@ func aggregate[K, V, A any](
 				taskLateReads(task).count(t.out.node.name, moldau.NoTimestamp)
 			}
 			ts := writer.aggregateTime(row, r.Timestamp)
-			writer.set(row, f(r.Key, r.Value, Opt[A]{row.value, row.present}), ts, r.Headers)
+			updated := f(r.Key, r.Value, Opt[A]{row.value, row.present})
+			if !updated.ok {
+				writer.checkDeletion(row, r.Timestamp)
+			}
+			writer.set(row, updated, ts, r.Headers)
 		}
 	})
 	return t

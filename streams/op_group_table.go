@@ -182,6 +182,7 @@ func aggregateTable[K, V, A any](
 	})
 	t.materialize()                              // adds the store to the topology
 	t.out.node.learnsExpiryFromTombstones = true // if the grouped table has a time to live
+	t.out.node.regroupsRows = true
 	openMembers := offerExpiryTracking(g, &t, subtract)
 	repartitioned.addChild(t.out.node, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
 		writer := t.openWriter(task, o)
@@ -215,6 +216,9 @@ func aggregateTable[K, V, A any](
 					task.Fail(t.out.node.name, err)
 					return
 				}
+			}
+			if !agg.ok {
+				writer.cache.recordDecision(row, ts)
 			}
 			writer.set(row, agg, ts, headers)
 		}

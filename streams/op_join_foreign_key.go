@@ -240,7 +240,7 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addResponders(
 	received.addChild(receive, forwarded.open)
 	forwarded.addChild(lookup, func(t *taskrunner.Task) func(*Record[F, subscription]) {
 		r := openLookup(t)
-		if cache, ok := r.rows.(*entryCache[F, R]); ok {
+		if cache, ok := r.rows.(prefetchingReader); ok {
 			cache.enablePrefetch(t, received.node) // loads the rows for a batch of subscriptions at once
 		}
 		return failOnError(t, lookup, r.subscribe)

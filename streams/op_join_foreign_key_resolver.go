@@ -49,7 +49,7 @@ func (j *foreignKeyJoin[K, L, F, R, O]) openResolver(
 	}
 	// Load the left rows for a batch of responses at once. That needs equal key bytes in the topic
 	// and in the store.
-	if cache, ok := rows.(*entryCache[K, L]); ok && !dependsOnTopic(j.left.keys) {
+	if cache, ok := rows.(prefetchingReader); ok && !dependsOnTopic(j.left.keys) {
 		cache.enablePrefetch(t, source)
 	}
 	if result.isMaterialized() && result.knowsEmittedRows(t) {

@@ -20,7 +20,8 @@ import (
 // Joins and processors that read the result see the rows as they were last emitted. This needs an
 // additional store if the reader also receives t's updates by another path, or if t derives from a
 // self-join. A windowed table cannot have that store, so Build rejects reading it in those cases,
-// and after EmitFinal.
+// and after EmitFinal. A lookup counts as late if an update of its key has been buffered for more
+// than d by the lookup's timestamp, because only the input of t advances this stream time.
 func (t Table[K, V]) Suppress(d time.Duration, opts ...SuppressOption) Table[K, V] {
 	return suppress(t, milliseconds(d), milliseconds(d), nil /* windowEnd */, parseOptions(opts))
 }
@@ -224,10 +225,16 @@ func suppressedSupplier[K, V any](t, to Table[K, V], buffer *storeSpec) *readerS
 		emitFinal:  parent.emitFinal,
 		prepare:    parent.prepare,
 		open: func(task *taskrunner.Task) tableReader[K, V] {
-			if to.isMaterialized() {
-				return to.openCache(task)
+			reader := &suppressedReader[K, V]{
+				buffer:   taskSuppressBuffer[K, V](task, buffer),
+				parent:   parent.open(task),
+				windowed: parent.windowed,
+				late:     taskLateReads(task),
 			}
-			return &suppressedReader[K, V]{taskSuppressBuffer[K, V](task, buffer), parent.open(task), parent.windowed}
+			if to.isMaterialized() {
+				return emittedRowsReader[K, V]{to.openCache(task), reader}
+			}
+			return reader
 		},
 	}
 }
@@ -273,6 +280,7 @@ type suppressedReader[K, V any] struct {
 	buffer   *suppressBuffer[K, V]
 	parent   tableReader[K, V]
 	windowed bool // the parent's rows are not in serialized key order
+	late     *lateReads
 }
 
 // get returns the row of key as the suppression has emitted it.
@@ -286,6 +294,9 @@ func (r *suppressedReader[K, V]) get(key K, which rowValue) (value Opt[V], at mo
 	isLookup := which == currentValue
 	if isLookup && r.isPastRetention(key) { // the parent hides the expired window
 		return r.parent.get(key, currentValue)
+	}
+	if err := r.checkLookup(key, which); err != nil {
+		return value, 0, err
 	}
 	row, err := r.buffer.cache.find(key)
 	if err != nil {

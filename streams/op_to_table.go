@@ -73,7 +73,7 @@ func tableFromStream[K, V any](s Stream[K, V], n *node, spec *storeSpec, o *opti
 			// beginUpdateAt returns the key's row, after deleting it if its time to live has ended.
 			// It returns nil if the task has failed.
 			if row := writer.beginUpdateAt(r.Key, r.Timestamp); row != nil {
-				writer.checkReplacement(row, r.Timestamp)
+				writer.cache.checkReplacement(row, r.Timestamp)
 				writer.set(row, Opt[V]{r.Value, !r.NullValue}, r.Timestamp, r.Headers)
 			}
 		}

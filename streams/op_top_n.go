@@ -157,6 +157,7 @@ func newTopN[G, K, V, L any, S Score](
 	top.result = newTable[G, []KeyValue[K, V]](b, node, groups, nil /* values */, spec)
 	top.result.materialize()
 	node.learnsExpiryFromTombstones = true // if the ranked table has a time to live
+	node.regroupsRows = true
 	top.ranking = &storeSpec{name: name + "-ranking", changelog: !o.loggingDisabled, timestamped: true}
 	b.addStore(node, setStoreFormat(top.ranking, rankingLayoutName, serde.String, top.rows))
 	changes.addChild(node, func(task *taskrunner.Task) func(*Record[G, Change[KeyValue[K, V]]]) {
@@ -377,6 +378,7 @@ func (r *ranker[G, K, V]) updateTop(
 		}
 		isBelowTop := func(key string) bool { return key == "" || key > last }
 		if isBelowTop(oldKey) && isBelowTop(newKey) {
+			r.top.cache.recordDecision(entry, ts)
 			return nil
 		}
 	}
@@ -385,6 +387,9 @@ func (r *ranker[G, K, V]) updateTop(
 	top, err := r.readTop(r.all, prefix)
 	if err != nil {
 		return err
+	}
+	if len(top) == 0 {
+		r.top.cache.recordDecision(entry, ts)
 	}
 	if len(top) == 0 && !entry.present {
 		return nil

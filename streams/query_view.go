@@ -53,7 +53,9 @@ func (t Table[K, V]) Open(c AnyContext) *TableView[K, V] {
 	late := taskLateReads(task)
 	beginRead := func() {
 		*readTime = c.readTime()
-		late.beginLookup(processor, *readTime)
+		if c.isInitialized() { // Init has no event time
+			late.beginLookup(processor, *readTime)
+		}
 	}
 	v := &TableView[K, V]{
 		reader:           t.openReader(task),

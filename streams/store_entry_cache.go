@@ -207,6 +207,11 @@ func (c *entryCache[K, V]) load(key K) (*cacheEntry[K, V], error) {
 	return c.add(entry), nil
 }
 
+// prefetchingReader is a tableReader that takes its rows directly from an entryCache.
+type prefetchingReader interface {
+	enablePrefetch(task *taskrunner.Task, source *node)
+}
+
 // enablePrefetch arranges for the keys of source's records to be loaded in batches before the
 // records are processed. It does nothing unless source is a source node (ST-P1).
 func (c *entryCache[K, V]) enablePrefetch(task *taskrunner.Task, source *node) {
@@ -360,6 +365,7 @@ func (c *entryCache[K, V]) replace(key K, value Opt[V], ts moldau.Timestamp) (pr
 	if value.ok {
 		value.value = c.copyValue(value.value)
 	}
+	c.checkReplacement(entry, ts)
 	c.checkUpdateOrder(entry, ts)
 	c.markDirty(entry)
 	entry.value = value.value

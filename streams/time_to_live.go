@@ -141,8 +141,8 @@ func (w *tableWriter[K, V]) beginUpdateAt(key K, ts moldau.Timestamp) *cacheEntr
 	if entry == nil || !entry.present || !w.expiry.ttl.hasExpired(entry.time, ts) {
 		return entry
 	}
-	if w.node.restartsAggregates && w.cache.order != nil { // an earlier record could have kept the row alive
-		w.cache.order.recordLookup(&entry.lookedUpAt, ts)
+	if w.node.restartsAggregates { // an earlier record could have kept the row alive
+		w.cache.recordDecision(entry, ts)
 	}
 	w.expireBy(entry, ts)
 	return w.beginUpdate(key)

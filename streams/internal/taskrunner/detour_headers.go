@@ -92,8 +92,8 @@ func (w *DetourWriter) Send(to *Topic, r *record.Record, locations Locations, is
 	w.step.value = binary.AppendVarint(w.step.value, int64(r.Timestamp-written))
 	w.step.value = binary.AppendVarint(w.step.value, int64(t.mergeDelay(w.detour)))
 	startedBy := t.trigger()
-	if isExpiry && startedBy == recordTrigger {
-		startedBy = timerTrigger
+	if isExpiry && startedBy != wallClockTrigger {
+		startedBy = expiryTrigger
 	}
 	flags := int64(startedBy) << triggerShift
 	if t.noteDetourWrite(w.detour, w.origin.value, inputTime) {

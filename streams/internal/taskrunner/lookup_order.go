@@ -20,15 +20,22 @@ func (t *Task) IsRecordFromTask() bool {
 	return t.In.source.Internal || slices.ContainsFunc(t.In.clock.producers, (*producerTime).isSink)
 }
 
+// IsLookupOrderDefined is false in a wall-clock timer, and for a record of a detour that results from
+// the expiry of a row. Their timestamps do not say which updates they should see.
+func (t *Task) IsLookupOrderDefined() bool {
+	startedBy := t.trigger()
+	return startedBy == recordTrigger || startedBy == timerTrigger
+}
+
 // OptionalTime is like CommittedTime, but is committed only if the offset metadata has room.
 func (t *Task) OptionalTime(name string) *moldau.Timestamp {
 	return t.metadataEntry(hashedEntry(optionalTimeEntryPrefix, name))
 }
 
 var errOutOfOrder = errors.New("a lookup has missed an update of its row or has seen a later one, or an aggregate " +
-	"has expired at another time than in a batch job; a partition is out of order, a producer lags, or an operator " +
+	"has ended at another time than in a batch job; a partition is out of order, a producer lags, or an operator " +
 	"delays records; call Builder.SortInputs, or make the table Versioned and give its join a Grace, or put " +
-	"SortByTime before the aggregation; " +
+	"SortByTime before the aggregation; in a timer, use GetAsOf; look up a table before its Suppress; " +
 	"in a backlog, a larger Config.CacheBytes also lets lookups search more of the table's topic")
 
 // OutOfOrder counts a lookup or an update that comes after a later one which it should precede.

@@ -369,6 +369,7 @@ const (
 	recordTrigger    trigger = 0 // also if an operator has buffered the record or its update
 	timerTrigger     trigger = 1
 	wallClockTrigger trigger = 2
+	expiryTrigger    trigger = 3 // only behind a detour
 )
 
 func (t *Task) trigger() trigger {
