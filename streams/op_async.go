@@ -90,8 +90,7 @@ func (m *asyncMapper[K, V, W]) process(r *Record[K, V]) {
 	// Keys and values may be retained, because operators never modify them and user code only gets
 	// copies. The memory of the headers is reused.
 	c := &asyncCall[K, W]{
-		SuspendedRecord: m.task.Suspend(),
-		done:            make(chan struct{}),
+		done: make(chan struct{}),
 		out: Record[K, W]{
 			Key:       r.Key,
 			Timestamp: r.Timestamp,
@@ -108,6 +107,7 @@ func (m *asyncMapper[K, V, W]) process(r *Record[K, V]) {
 		}
 		c.rawKey = Some(string(key))
 	}
+	c.SuspendedRecord = m.task.Suspend() // the task counts it until it is resumed
 	for m.shouldForwardBefore(c) {
 		m.forwardOldest()
 	}

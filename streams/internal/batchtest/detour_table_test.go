@@ -195,3 +195,48 @@ func TestDetourOfExistingTable(t *testing.T) {
 		t.Errorf("got %q, want %q and a detour", got, want)
 	}
 }
+
+// Crashes repeat changes in the detour, with other numbers. The join must end with the last rows.
+func TestTableDetourWithoutTransactions(t *testing.T) {
+	t.Parallel()
+	highest := func(a, b int64) int64 { return max(a, b) } // repeated changes do not affect it
+	keep := func(total, _ int64) int64 { return total }
+	for seed := range max(4, *loopSeeds/3) {
+		in := newLoopInput(seed, 300)
+		rows := in.table(0)
+		grouped := streams.GroupTable(rows.Table, func(key string, v int64) (string, int64) {
+			return groupOfKey(key), v
+		})
+		joined := streams.JoinTables(rows.Table, grouped.Reduce(highest, keep), pair)
+		groups := make(map[string]int64)
+		for _, e := range rows.updates {
+			groups[groupOfKey(e.key)] = e.value
+		}
+		var want []event
+		for _, e := range lastByKey(rows.updates) {
+			if group, ok := groups[e.key]; ok {
+				want = append(want, event{e.key, pair(e.value, group)})
+			}
+		}
+		r, plan := in.start(t, derive(inProcessor(joined.ToStream(), "alert"), lastByKey(want), "joined"))
+		r.outputs[0].table = true
+		for _, i := range r.instances {
+			i.config.ExactlyOnce = false
+			i.restart()
+		}
+		for part := range slices.Chunk(in.input, 3) {
+			for _, e := range part {
+				r.send(e)
+			}
+			for _, i := range r.instances {
+				i.crash(1 + r.Int32N(120))
+				i.restart()
+			}
+		}
+		r.settle()
+		if err := r.compare(true, r.read); err != nil || countDetours(plan) != 1 {
+			t.Errorf("seed %d: the plan has %d detours; error %v", seed, countDetours(plan), err)
+		}
+		r.expectEmptyStores("-pending")
+	}
+}

@@ -76,6 +76,11 @@ func (t *Task) fireAlarms(clock *ProcessorClock, now moldau.Timestamp) error {
 		if isDueOnWallClock && t.postponeWallClock(a.node) {
 			continue
 		}
+		if isDueOnWallClock {
+			if err := t.drainForCauses(); err != nil {
+				return err
+			}
+		}
 		for a.clock == clock && a.IsDue(now) { // the callback may set the alarm to a time that is already due
 			a.at = maxTimestamp
 			// If the next commit fails, this callback may be at fault instead of a record.

@@ -131,6 +131,15 @@ func (c *stateCauses) observe(in *Input) {
 	c.add(r)
 }
 
+// drainForCauses must be called before a wall-clock timer or alarm. Its output has the causes of all
+// records so far, which the results of suspended records must not get.
+func (t *Task) drainForCauses() error {
+	if len(t.stateCauses) == 0 {
+		return nil
+	}
+	return t.Drain()
+}
+
 // addDeferred adds the deferred causes up to those of the record that is being resumed, or else all.
 func (c *stateCauses) addDeferred() {
 	resumed := c.task.suspensions.current

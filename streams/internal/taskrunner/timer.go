@@ -85,9 +85,8 @@ func (t *Task) fireTimers(clock *ProcessorClock, now moldau.Timestamp) error {
 		if wallClock && t.postponeWallClock(timer.node) {
 			continue
 		}
-		// The output of a timer has the causes of all records so far, which earlier results must not get.
-		if wallClock && len(t.stateCauses) > 0 {
-			if err := t.Drain(); err != nil {
+		if wallClock {
+			if err := t.drainForCauses(); err != nil {
 				return err
 			}
 			if timer.next == maxTimestamp { // one of those records has stopped it
