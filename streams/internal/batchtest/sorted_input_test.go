@@ -321,3 +321,23 @@ func TestSortInputsReportsAGrowingBuffer(t *testing.T) {
 		t.Errorf("the log has no warning:\n%s", log)
 	}
 }
+
+// An idle partition releases its rows before its own records have passed them by the grace period.
+func TestSortedTombstoneFollowsAReleasedRow(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	b := streams.NewBuilder().SortInputs(10 * time.Minute)
+	rows := textSource(b, "in").WithTimestampExtractor(minuteInValue).ToTable(streams.Versioned(time.Hour))
+	streams.JoinTable(textSource(b, "other"), rows, keepRow).To("out")
+	r.start(1, build(t, b).Plan(), textConfig())
+	r.putValues("in", "19 20")
+	r.put("other", 0, minute(21), "20")
+	r.putRange("other", 38, 40, "unknown")
+	r.advance(idleTimeout)
+	r.expectMinutes(21)
+	r.instances[0].restart()
+	r.sendTo("in", 0, record.Record{Key: []byte("20")})
+	r.put("other", 0, minute(41), "20")
+	r.runBounded(false /* keepOpen */)
+	r.expectMinutes(21)
+}

@@ -11,13 +11,13 @@ import (
 // would move a deletion behind a record that creates its row again.
 
 // partitionTime returns the time that the record which is being decoded inherits, or 0 if there is none.
-// In a sorted partition, that is the lowest time that is not late and keeps the order of its key.
+// In a sorted partition, it trails by the grace period, as far as that keeps the order of its key.
 func (in *Input) partitionTime() moldau.Timestamp {
 	s := in.sorter
 	if s == nil {
 		return max(0, in.time)
 	}
-	ofKey := s.buffer.newest.timeOf(in.raw.Key)
+	ofKey := max(s.buffer.newest.timeOf(in.raw.Key), s.highestReleased())
 	ordinary := in.clock.findProducer(ordinaryProducers)
 	if ordinary == nil {
 		return ofKey
@@ -28,6 +28,13 @@ func (in *Input) partitionTime() moldau.Timestamp {
 		reached = max(reached, ordinary.last)
 	}
 	return max(ofKey, reached-s.Grace)
+}
+
+// highestReleased returns an upper bound on the times of the records that have left the store, except for
+// outliers that App.RunToEnd has released. In an idle partition, it can be within the grace period.
+func (s *sorter) highestReleased() moldau.Timestamp {
+	highest := max(s.reader.time, s.buffer.taken.time())
+	return min(highest, s.releaseTime)
 }
 
 // newestRows has the last row of each record key in a sortBuffer. A nil one tracks nothing.
