@@ -29,7 +29,8 @@ type Guarantee int
 const (
 	// ExactlyOnce reflects each input record exactly once in state and output, despite failures.
 	ExactlyOnce Guarantee = iota
-	// AtLeastOnce may process some records again after a failure.
+	// AtLeastOnce may process some records again after a failure. A commit is then not atomic, which
+	// can also damage state; see docs/develop/streams/failures.md.
 	AtLeastOnce
 )
 

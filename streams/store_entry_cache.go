@@ -37,6 +37,8 @@ type entryCache[K, V any] struct {
 	keySuffix []byte // appended to each store key if the cache belongs to a window
 	complete  bool   // the store has no entries besides the cached ones
 
+	defersDeletions bool // Save leaves them to saveDeletions
+
 	oldValues map[int32]Opt[V]     // last emitted value by slot; nil if old values are not needed
 	headers   updateHeaders[int32] // by slot
 
@@ -77,8 +79,7 @@ func (t Table[K, V]) openCache(task *taskrunner.Task) *entryCache[K, V] {
 }
 
 // openEntryCache returns the task's cache for store s, creating it on first use. owner is the node
-// that the store belongs to. A commit handles the caches in the order of their owners, upstream
-// first.
+// that the store belongs to. The owners determine the order in which a commit handles the caches.
 func openEntryCache[K, V any](
 	task *taskrunner.Task, s *storeSpec, keys serde.Serde[K], values serde.Serde[V], owner *node,
 ) *entryCache[K, V] {
@@ -455,7 +456,7 @@ func (c *entryCache[K, V]) Save() error {
 			if c.order != nil {
 				c.order.raise(c.order.highestDeletion, entry.time)
 			}
-			if entry.stored { // otherwise the changelog needs no tombstone
+			if entry.stored && !c.defersDeletions { // a key that was never stored needs no tombstone
 				c.store.Delete(c.key, entry.time)
 			}
 			c.value = c.value[:0]
@@ -470,6 +471,17 @@ func (c *entryCache[K, V]) Save() error {
 		c.updateSize(entry)
 	}
 	return nil
+}
+
+// saveDeletions must follow Save if c.defersDeletions is set.
+func (c *entryCache[K, V]) saveDeletions() {
+	for _, slot := range c.dirty {
+		entry := &c.slots[slot]
+		if entry.stored && !entry.present {
+			c.key = append(append(c.key[:0], entry.rawKey...), c.keySuffix...)
+			c.store.Delete(c.key, entry.time)
+		}
+	}
 }
 
 // serializeError wraps a serde's failure to encode the value of key.

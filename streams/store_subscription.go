@@ -17,8 +17,7 @@ type subscriptionStore struct {
 	entryCache[string, string]
 }
 
-// openSubscriptionStore returns the task's store. A commit saves the caches in the order of their
-// owners, upstream first.
+// openSubscriptionStore returns the task's store. owner is as for openEntryCache.
 func openSubscriptionStore(t *taskrunner.Task, spec *storeSpec, owner *node) *subscriptionStore {
 	return taskrunner.Once(t, spec, func() *subscriptionStore {
 		store := t.Store(spec.name)

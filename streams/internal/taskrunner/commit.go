@@ -175,8 +175,8 @@ func (w *Worker) flushCaches() error {
 		slices.SortFunc(w.caches, w.compareSaveOrder)
 	}
 	for n, cache := range w.caches {
-		startsOperator := n == 0 || cache.order != w.caches[n-1].order
-		if startsOperator && !w.instance.config.ExactlyOnce {
+		startsStage := n == 0 || compareStages(w.caches[n-1], cache) != 0
+		if startsStage && !w.instance.config.ExactlyOnce {
 			w.activity.enter(nil)
 			if err := w.flush(); err != nil {
 				return err
@@ -193,10 +193,15 @@ func (w *Worker) flushCaches() error {
 // compareSaveOrder puts the stores in the order of their keys in the engine, so that the batch needs no
 // sorting. Without a transaction, downstream stores must come first.
 func (w *Worker) compareSaveOrder(a, b registeredCache) int {
-	if !w.instance.config.ExactlyOnce && a.order != b.order {
-		return cmp.Compare(b.order, a.order)
+	if w.instance.config.ExactlyOnce {
+		return cmp.Or(a.store.Compare(b.store), compareStages(a, b))
 	}
-	return a.store.Compare(b.store)
+	return cmp.Or(compareStages(a, b), a.store.Compare(b.store))
+}
+
+// compareStages puts downstream operators first, and orders the caches of each by their SaveStage.
+func compareStages(a, b registeredCache) int {
+	return cmp.Or(cmp.Compare(b.order, a.order), cmp.Compare(a.stage, b.stage))
 }
 
 // committingMember returns the group member on whose behalf offsets are committed. It uses the
