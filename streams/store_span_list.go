@@ -17,8 +17,8 @@ type spanList[K, V any] struct {
 	list []*span[K, V] // the spans; a slice of buf whose capacity reaches the end of buf
 	buf  []*span[K, V]
 	// nested is set once a span lies within another, so that the ends are not in order. That
-	// happens only in a SessionStore, to which a user's processor can write sessions with any
-	// bounds.
+	// happens in a SessionStore, to which a user's processor can write sessions with any
+	// bounds, and after a failed commit without a transaction.
 	nested bool
 }
 

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/serde"
 )
@@ -131,4 +133,32 @@ func TestPartialCommitLosesNoVersion(t *testing.T) {
 			r.expectValues("10", "20", "30")
 		})
 	}
+}
+
+// The changelog takes only the first of the two records with which a session grows.
+func TestPartialCommitKeepsASession(t *testing.T) {
+	t.Parallel()
+	b := streams.NewBuilder()
+	concatenate := func(a, b string) string { return a + b }
+	sessions := streams.ReduceSessions(byKey(textSource(b, "in")), streams.Session(time.Hour), concatenate,
+		streams.Materialized("s"), streams.EmitFinal())
+	streams.MapKeys(sessions.ToStream(), func(w streams.Windowed[string]) string { return w.Key }).To("out")
+	r := startAtLeastOnce(t, b)
+	r.sendTo("in", 0, record.Record{Key: []byte("key"), Value: []byte("first"), Timestamp: 1})
+	r.settle()
+	r.sendTo("in", 0, record.Record{Key: []byte("key"), Value: []byte("second"), Timestamp: 2})
+	changelog := moldau.TopicPartition{Topic: "app-s-changelog"}
+	i := r.instances[0]
+	i.splitsBatches = true
+	i.rejects = func(topic string) bool {
+		written, _, err := r.cluster.Committed(changelog, 0)
+		return err == nil && topic == changelog.Topic && len(written) >= 2
+	}
+	if err := i.runner.RunUntilIdle(i.now()); err == nil {
+		t.Fatal("the commit has succeeded")
+	}
+	i.rejects = nil
+	r.expectRestart()
+	r.runBounded(false /* keepOpen */)
+	r.expectValues("firstfirstsecondsecond")
 }

@@ -31,6 +31,9 @@ const (
 	SaveLast  SaveStage = 1
 )
 
+// IsExactlyOnce reports whether commits are transactions.
+func (t *Task) IsExactlyOnce() bool { return t.worker.instance.config.ExactlyOnce }
+
 // SetSaveStage sets the stage of a cache that has just been registered.
 func (t *Task) SetSaveStage(cache StoreCache, stage SaveStage) {
 	at := slices.IndexFunc(t.caches, func(c registeredCache) bool { return c.StoreCache == cache })
