@@ -14,7 +14,7 @@ import (
 //
 // Each record waits in a store until the watermark of the inputs that it meets has passed its timestamp
 // by grace, which is how far a partition may be out of order. A partition without newer records delays
-// the results for up to Config.IdleTimeout. The records of the last grace period wait for further
+// the results for Config.IdleTimeout or longer. The records of the last grace period wait for further
 // input, unless Config.AdvanceWhenIdle is set. A record that arrives after later ones were released is
 // processed at once, and is counted in late_records_total.
 //
@@ -36,7 +36,7 @@ func (b *Builder) SortInputs(grace time.Duration) *Builder {
 }
 
 func (b *Builder) sortSource(source *node, grace time.Duration) {
-	store := source.topic + "-sorted"
+	store := source.topic + taskrunner.SortStoreSuffix
 	if source.sourceSettings.pattern != nil {
 		b.addError("SortInputs does not support the pattern %s: use a Source for each topic, and Merge", source.topic)
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/moldau/moldau/internal/proto/offsetmeta"
 	"github.com/moldau/moldau/internal/proto/streamstopic"
 )
 
@@ -18,6 +19,8 @@ type StreamsLag struct {
 	DeletedUnread int64                `json:"deletedUnreadRecords"` // sum over the partitions
 	Partitions    []SourcePartition    `json:"partitions"`
 	Changelogs    []ChangelogPartition `json:"changelogs"`
+	// Sorting counts the records that are consumed, and wait for the watermark in SortInputs.
+	Sorting int64 `json:"sortingRecords,omitempty"`
 	// Ignored has the input partitions that no task reads, because they were added after the
 	// application had started.
 	Ignored []IgnoredPartitions `json:"ignoredPartitions,omitempty"`
@@ -56,6 +59,8 @@ func (cl *Client) StreamsLag(ctx context.Context, a *Application) (StreamsLag, e
 			Kind:           topicKind(a.Group.Name, p.Topic),
 			GroupPartition: p,
 		})
+		entries := parseOffsetEntries(a.offsets[p.Topic][p.Partition].Metadata)
+		lag.Sorting += entries[offsetmeta.SortedRecordsEntry]
 		if p.LagSeconds != nil {
 			lag.LagSeconds = max(lag.LagSeconds, *p.LagSeconds)
 		}

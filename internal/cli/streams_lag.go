@@ -43,6 +43,9 @@ deleted before the application consumed them.`,
 func writeStreamsLag(w io.Writer, l admin.StreamsLag) {
 	longest := saturate.Seconds(l.LagSeconds).Round(time.Millisecond)
 	total := fmt.Sprintf("%s, %v%s", humanize.Plural(l.Lag, "record"), longest, formatDeletedUnread(l.DeletedUnread))
+	if l.Sorting > 0 {
+		total += fmt.Sprintf("; SortInputs holds another %s", humanize.Plural(l.Sorting, "record"))
+	}
 	writeFields(w, "application", l.Name, "lag", total)
 	if len(l.Partitions) > 0 {
 		fmt.Fprintln(w)

@@ -94,3 +94,24 @@ func newQuietApp(t *testing.T, bootstrapEntry string, b *streams.Builder, config
 	}
 	return app
 }
+
+func TestStreamsLagCountsSortedRecords(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for a rebalance")
+	}
+	s, topic := brokerShell(t)
+	s.mustRun("", "topic", "create", topic, "-p", "1")
+	s.mustRun("a:\nb:\n", "produce", topic, "-K", ":")
+	name := "sorting-" + topic
+	b := streams.NewBuilder().SortInputs(time.Hour)
+	streams.Source(b, topic, serde.String, serde.String).ForEach(func(_, _ string) {})
+	app := newQuietApp(t, s.env[1], b, streams.Config{ApplicationID: name})
+	if err := app.CatchUp(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if lag := s.run("", "streams", "lag", name).stdout; !strings.Contains(lag, "SortInputs holds another 2 records") {
+		t.Errorf("the lag omits the buffered records:\n%s", lag)
+	}
+	s.mustRun("", "streams", "reset", name, "--force")
+	s.mustRun("", "group", "delete", name)
+}

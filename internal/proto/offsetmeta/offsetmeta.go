@@ -38,6 +38,9 @@ const MarkerEntry = CheckpointPrefix + "p"
 // the entry may be copied to other inputs.
 const RepartitionEntry = "~i"
 
+// SortedRecordsEntry names an entry with the number of records below the offset that wait to be sorted.
+const SortedRecordsEntry = "~k"
+
 const (
 	headerBytes     = 1 + 8 // the version and the partition time
 	countBytes      = 4

@@ -305,6 +305,8 @@ func TestRemovedSourceMustHaveNoSortedRecords(t *testing.T) {
 	r.putRange("other", 1, 5, "a")
 	r.settle()
 	r.expectRefused(forwarding(false).SortInputs(time.Hour), "still holds 5 records")
+	r.seek("other", -1)
+	r.expectRefused(forwarding(false), "whether SortInputs has left records")
 }
 
 func TestSortInputsReportsAGrowingBuffer(t *testing.T) {
@@ -340,4 +342,34 @@ func TestSortedTombstoneFollowsAReleasedRow(t *testing.T) {
 	r.put("other", 0, minute(41), "20")
 	r.runBounded(false /* keepOpen */)
 	r.expectMinutes(21)
+}
+
+func TestSortInputsReportsAStall(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	r.start(1, build(t, sortedCopy(0)).Plan(), textConfig())
+	log := r.captureLog()
+	r.expectRestart()
+	for m := range 10 {
+		r.putBacklog(m + 1)
+		r.put("other", 0, minute(0), "a")
+		r.advance(idleTimeout / 2)
+	}
+	if !strings.Contains(log.String(), "has released nothing") {
+		t.Errorf("the log has no warning:\n%s", log)
+	}
+}
+
+func TestConsecutiveOutliersInASortedBacklog(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	r.putBacklog(1, 2, 1000, 1001)
+	r.putRange("in", 3, 300, "a")
+	config := textConfig()
+	config.CacheBytes = 5000
+	config.CommitInterval = 0
+	r.start(1, build(t, sortedCopy(0)).Plan(), config)
+	r.advance(idleTimeout)
+	r.runBounded(false /* keepOpen */)
+	r.expectLate(0)
 }

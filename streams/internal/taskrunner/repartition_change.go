@@ -38,6 +38,9 @@ func (i *Instance) checkRepartitionChanges(ctx context.Context) error {
 	if err := i.checkRemovedSortsAreEmpty(decodeOffsets(offsets)); err != nil {
 		return err
 	}
+	if err := i.checkRemovedSortsAreCounted(ctx, decodeOffsets(offsets)); err != nil {
+		return err
+	}
 	return i.checkRemovedTopicsAreDrained(ctx, decodeOffsets(offsets))
 }
 

@@ -253,6 +253,9 @@ const progressLogInterval = 5 * time.Second
 func (t *Task) restoreStore(ctx context.Context, s *Store, changelog cluster.Bounds, now moldau.Timestamp) error {
 	entries := committedEntries(committedByTasks(t.committed))
 	spec := s.Spec()
+	if t.sub.isSortStore(spec.Name) { // it needs no input that was processed without it
+		return s.Restore(ctx, entries, changelog, now)
+	}
 	hasRecords := spec.Changelog && changelog.HighWatermark > 0
 	// Only the inputs that update the store count. Another input may be new to the task and never
 	// have had the checkpoint. An input that was removed and added again together with the store

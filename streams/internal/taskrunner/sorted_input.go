@@ -4,9 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/saturate"
+	"github.com/moldau/moldau/internal/proto/offsetmeta"
 )
 
 // With Builder.SortInputs, the rest of the runtime sees input that is in order, and whose producers
@@ -38,27 +39,24 @@ type sorter struct {
 	// The reader takes the records in chunks of limited size; see mayStartChunk.
 	chunkBytes int
 	chunkStart moldau.Timestamp // the time that the partition had at the start of the chunk
-	// stalledBytes is what has been read since the release time has last advanced.
-	stalledBytes int64
+	// lastTime is the timestamp of the last record of an ordinary producer, plus the grace period.
+	lastTime moldau.Timestamp
+	stall    sortStall
 }
 
-// bufferedRecordsEntry is in the offset metadata of a sorted partition, and counts the records in its store.
-const bufferedRecordsEntry = partitionEntryPrefix + "k"
+// The entries in the offset metadata of a sorted partition.
+const (
+	bufferedRecordsEntry = offsetmeta.SortedRecordsEntry
+	lastTimeEntry        = partitionEntryPrefix + "p"
+)
 
-// checkRemovedSortsAreEmpty returns an error if the plan would abandon buffered records.
-func (i *Instance) checkRemovedSortsAreEmpty(offsets []committedOffset) error {
-	for _, o := range offsets {
-		buffered := o.entries[bufferedRecordsEntry]
-		readsTopic := func(sub Subtopology) bool { return i.reads(&sub, o.Topic) }
-		isSorted := i.plan.SortsInputs && slices.ContainsFunc(i.plan.Subs, readsTopic)
-		if buffered > 0 && !isSorted {
-			return fmt.Errorf("the topology no longer sorts %v, of which SortInputs still holds %d records: let the "+
-				"previous version process them with RunToEnd, or with AdvanceWhenIdle while the producers pause; "+
-				"to drop them, run `moldau group delete %s --topic %s`",
-				o.TopicPartition, buffered, i.config.Application, o.Topic)
-		}
+// sortLimit returns the highest time that a partition has while it has unread records. Consecutive outliers
+// confirm each other, but the records that follow them in a backlog show that time has not advanced so far.
+func (e entries) sortLimit() moldau.Timestamp {
+	if limit, ok := e[lastTimeEntry]; ok {
+		return limit
 	}
-	return nil
+	return maxTimestamp
 }
 
 // openSorters must run after the inputs have been opened.
@@ -91,6 +89,7 @@ func (t *Task) openSorter(p *inputPartition, committed entries) error {
 		reader:     p.newInput(),
 		buffer:     newSortBuffer(t.Store(sort.Store), t.Now),
 		late:       t.DropCounters(sort.Store),
+		lastTime:   committed.sortLimit(),
 		chunkStart: moldau.NoTimestamp,
 	}
 	p.sorter = s
@@ -162,17 +161,9 @@ func (s *sorter) mayStartChunk() bool {
 }
 
 func (s *sorter) startChunk() {
-	i := s.task.worker.instance
-	wasWithinBudget := s.stalledBytes <= i.config.CacheBytes
-	s.stalledBytes += int64(s.chunkBytes)
-	if wasWithinBudget && s.stalledBytes > i.config.CacheBytes {
-		status := s.status(i.poller.latest.Load())
-		i.log("SortInputs is buffering more than CacheBytes because the watermark does not advance",
-			errors.New("check the producers of the partition that holds it, or keep the state on disk"),
-			"partition", s.reader.queue.TopicPartition, "held_by", status.HeldBy, "upstream", status.Upstream)
-	}
+	s.reportGrowth()
 	s.chunkBytes = 0
-	s.chunkStart = s.reader.times().confirmed
+	s.chunkStart = min(s.reader.times().confirmed, s.lastTime)
 }
 
 var errBehindSort = errors.New("SortInputs has already released later records, so this one is processed out of " +
@@ -191,6 +182,10 @@ func (s *sorter) bufferRecord() {
 	}
 	size := s.buffer.add(&in.raw, in.Time)
 	s.chunkBytes += size
+	s.lastTime = maxTimestamp
+	if in.movesTime() {
+		s.lastTime = saturate.Add(in.ownTime, s.Grace)
+	}
 	t.advanceSource(in)
 	t.lastInput = in
 	t.bufferedInRound++
@@ -218,7 +213,7 @@ func (s *sorter) advanceReleaseTime() {
 		s.releaseTime = max(s.releaseTime, group.releaseTime(s.currentGrace()))
 	}
 	if !p.progress().equal(before) {
-		s.stalledBytes = 0
+		s.stall = sortStall{}
 		t.worker.progressed = true
 		s.requestCommitInBacklog()
 	}
@@ -311,16 +306,4 @@ func (in *Input) SortedTime() (moldau.Timestamp, bool) {
 		return 0, false
 	}
 	return in.sorter.buffer.taken.time(), true
-}
-
-// status returns the release time as the watermark of an operator.
-func (s *sorter) status(latest *progressSnapshot) OperatorWatermark {
-	heldBy := latest.sourceGroups[s.reader.source.Flow.Group].heldBy
-	return OperatorWatermark{
-		Task:     s.task.ID,
-		Operator: s.Store,
-		Time:     s.releaseTime,
-		HeldBy:   heldBy,
-		Upstream: latest.holdingWriter(heldBy),
-	}
 }

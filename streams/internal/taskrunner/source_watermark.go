@@ -75,7 +75,8 @@ type groupProgress struct {
 func (p partitionProgress) eventTime(futureThreshold moldau.Timestamp) (at, jump moldau.Timestamp) {
 	times := committedTimes(p.entries, p.time)
 	if p.offset < p.LastStable { // the unread records will confirm the last one or not
-		return times.confirmed, times.confirmed
+		at = min(times.confirmed, p.entries.sortLimit())
+		return at, at
 	}
 	// plausibleTime falls back to the confirmed time if the other one is in the future.
 	at = plausibleTime(times.confirmed, times.latest, futureThreshold)

@@ -33,6 +33,9 @@ func (i *Instance) logUnusedTopics(ctx context.Context) {
 			hint = fmt.Errorf("if the topology has changed, use streams.Materialized(%q) to keep its state; %s",
 				store, deletionAdvice)
 		}
+		if isSortChangelog(topic) {
+			hint = errors.New("if SortInputs has used it, it can be deleted once all tasks run without that")
+		}
 		if topic == i.offsetCopies.partition.Topic {
 			hint = errors.New("it has only copies of offsets, which a topology without changelogs does not need")
 		}

@@ -63,6 +63,7 @@ func (t *Task) reportWatermarks(s *progressSnapshot) {
 	var all []OperatorWatermark
 	for _, sorter := range t.sorters {
 		all = append(all, sorter.status(s))
+		sorter.reportStall(s)
 	}
 	for _, c := range t.clocks {
 		name := c.reportedName()

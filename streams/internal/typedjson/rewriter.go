@@ -10,7 +10,9 @@ import (
 // rewriter replaces the contents of the interfaces that encoding/json reaches in a value.
 type rewriter struct {
 	replace func(content any) (any, error)
-	depth   int
+	// replaceRaw does so for a json.RawMessage, whose white space encoding/json would remove.
+	replaceRaw func([]byte) ([]byte, error)
+	depth      int
 }
 
 // maxDepth ends a cycle. It admits all that encoding/json decodes, which is 10,000 levels of a
@@ -19,6 +21,11 @@ const maxDepth = 30_000
 
 // rewrite changes v, which must be addressable. It copies the memory that v refers to.
 func (r *rewriter) rewrite(v reflect.Value) error {
+	if v.Type() == reflect.TypeFor[json.RawMessage]() {
+		raw, err := r.replaceRaw(v.Bytes())
+		v.SetBytes(raw)
+		return err
+	}
 	if v.IsZero() || !mayHaveInterfaces(v.Type()) {
 		return nil
 	}

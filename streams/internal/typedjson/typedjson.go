@@ -27,6 +27,7 @@ type Serde[T any] struct{ Types *Types }
 func (s Serde[T]) Append(dst []byte, v T) ([]byte, error) {
 	e := &encoder{types: s.Types}
 	e.replace = e.toReference
+	e.replaceRaw = quoteRaw
 	if err := e.addLine("" /* prefix */, reflect.ValueOf(&v).Elem()); err != nil {
 		return dst, err
 	}
@@ -38,8 +39,20 @@ func (s Serde[T]) Decode(b []byte) (v T, err error) {
 	lines := bytes.Split(b, []byte("\n"))
 	d := &decoder{types: s.Types, lines: lines}
 	d.replace = d.fromReference
+	d.replaceRaw = unquoteRaw
 	err = d.decode(lines[0], reflect.ValueOf(&v))
 	return v, err
+}
+
+// quoteRaw returns the JSON of a byte slice, which is null or a string in base64.
+func quoteRaw(raw []byte) ([]byte, error) { return json.Marshal(raw) }
+
+func unquoteRaw(quoted []byte) (raw []byte, err error) {
+	if quoted == nil { // the field was absent
+		return nil, nil
+	}
+	err = json.Unmarshal(quoted, &raw)
+	return raw, err
 }
 
 type encoder struct {

@@ -34,6 +34,7 @@ func examples() []any {
 		time.Unix(1, 2).UTC(), time.Second, []byte("a"), []any{1.0}, []any{}, []any(nil), (*int)(nil),
 		map[string]any(nil), map[string]any{"a": map[string]any{"b": int8(1), "c": nil}},
 		map[status][]*int{"a": {new(1)}}, []map[int]any{{1: status("a")}},
+		json.RawMessage(`{"a": "<b>"}`), []json.RawMessage{nil, {}, []byte(" null")},
 		&order{notes: notes{Note: 1}, Extra: &[1]any{order{Status: "new"}}},
 	}
 }
