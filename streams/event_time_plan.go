@@ -159,6 +159,9 @@ func (g *flowGraph) hasTableInput(n *node) bool {
 		return false
 	}
 	parent := from[0]
+	if parent.isDetour() { // a shared one may carry both a stream and the changes of a table
+		parent = parent.detourFrom[slices.Index(parent.children, n)]
+	}
 	return parent.isTable || (!parent.convertsToStream && g.hasTableInput(parent))
 }
 

@@ -204,6 +204,8 @@ func (detours detourGroup) add(b *Builder) {
 		openers = append(openers, d.route(detourEnds{sink: sinks[i], source: source, isShared: isShared}))
 	}
 	source.sourceSettings.mustNotLoseRecords = true
+	isTable := func(n *node) bool { return n.isTable }
+	source.sourceSettings.hasTableChanges = slices.ContainsFunc(source.detourFrom, isTable)
 	if isShared {
 		detours.shareSource(source, openers)
 	}

@@ -27,7 +27,7 @@ type sourceSettings struct {
 	// that cannot be decoded. It is set for every internal topic but that of a repartitioned
 	// stream.
 	mustNotLoseRecords bool
-	hasTableChanges    bool // it is the topic of a GroupTable, a TopN or a foreign-key join
+	hasTableChanges    bool // it is the topic of a GroupTable, a TopN or a join of tables
 	// userHeaders is set if operators add headers of their own to the topic's records. It returns a
 	// record's headers without those, for Config.OnFailure.
 	userHeaders func([]Header) []Header

@@ -240,3 +240,23 @@ func TestTableDetourWithoutTransactions(t *testing.T) {
 		r.expectEmptyStores("-pending")
 	}
 }
+
+// The lookup shares its detour with the changes of a table, and must not be taken for a join of tables.
+func TestLookupBesideATableDetour(t *testing.T) {
+	t.Parallel()
+	b := streams.NewBuilder()
+	s := streams.Source(b, "in", serde.String, serde.Int64)
+	rows := s.ToTable()
+	updates := inProcessor(streams.JoinTables(rows, totalsByGroup(rows), pair).ToStream(), "alert")
+	other := streams.TableSource(b, "other", serde.String, serde.Int64)
+	enrich(s, streams.JoinTables(other, updates.GroupByKey().Reduce(sum), pair)).To("out")
+	plan := build(t, b).Plan()
+	if detours := countDetours(plan); detours != 1 {
+		t.Fatalf("the plan has %d detours, want a shared one", detours)
+	}
+	for _, source := range plan.Subs[0].Sources {
+		if source.Topic == "other" && len(source.Flow.RunsAheadOf) > 0 {
+			t.Errorf("the table runs ahead of %s", source.Flow.RunsAheadOf[0].Topic)
+		}
+	}
+}

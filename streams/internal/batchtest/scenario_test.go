@@ -333,6 +333,9 @@ func runScenario(t *testing.T, seed uint64, s scenario, timeout time.Duration) *
 		r.elapsed += timeout
 	}
 	r.settle()
+	if s.sorted && s.loops { // behind a processor that has forwarded nothing, the ticks close no window
+		textRun{r.generatedRun}.runBounded(false /* keepOpen */)
+	}
 	return r
 }
 

@@ -243,7 +243,7 @@ func (i *Instance) ensureSourceTopic(ctx context.Context, name string, source So
 			i.setPartitionCount(name, n)
 			return nil
 		}
-		if source.HasTableChanges {
+		if source.HasTableChanges && !source.Flow.IsDetour { // a detour needs no earlier rows
 			if err := i.warnIfTableHasRows(ctx, name); err != nil {
 				return err
 			}

@@ -141,7 +141,7 @@ type Source struct {
 	// Lossless marks a repartition topic whose records Config.OnFailure cannot skip. If a broker
 	// rejects one, or if it cannot be decoded, the application stops.
 	Lossless bool
-	// HasTableChanges marks the lossless topics of GroupTable, TopN and foreign-key joins.
+	// HasTableChanges marks the lossless topics of GroupTable, TopN and joins of tables.
 	HasTableChanges bool
 	// UserHeaders is set if operators add headers of their own to a repartition topic. It returns those
 	// that the application has given a record, and does not modify its argument.

@@ -83,7 +83,8 @@ func (t *Task) markPoisonRecord(in *Input) bool {
 	// updates of a table, which would stay wrong without one. The exception is a detour, through
 	// which the task sends a stream's records to itself. Those could have been skipped without it
 	// too.
-	t.failure.isUnskippable = in.source.Lossless && !in.source.Flow.IsDetour
+	isDetourOfStream := in.source.Flow.IsDetour && !in.source.HasTableChanges
+	t.failure.isUnskippable = in.source.Lossless && !isDetourOfStream
 	return true
 }
 
