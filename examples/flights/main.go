@@ -15,6 +15,7 @@ import (
 	"os/signal"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/state/disk"
@@ -23,16 +24,17 @@ import (
 func main() {
 	brokers := flag.String("brokers", "localhost:9092", "comma-separated bootstrap brokers")
 	dir := flag.String("state", "flights-state", "state directory of this instance")
+	disorder := flag.Duration("disorder", 0, "how far an input partition may be out of order, such as 6h")
 	flag.Parse()
-	if err := run(strings.Split(*brokers, ","), *dir); err != nil {
+	if err := run(strings.Split(*brokers, ","), *dir, *disorder); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func run(brokers []string, dir string) error {
+func run(brokers []string, dir string, disorder time.Duration) error {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
-	topology, err := topology()
+	topology, err := topology(disorder)
 	if err != nil {
 		return err
 	}

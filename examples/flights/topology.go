@@ -34,13 +34,17 @@ type airport struct {
 }
 
 // topology returns the application's topology. No window has a grace period: each input partition
-// is sorted by time, and the library keeps that order across repartition topics.
-func topology() (*streams.Topology, error) {
+// is sorted by time, and the library keeps that order across repartition topics. Input that is up
+// to disorder out of order is sorted first.
+func topology(disorder time.Duration) (*streams.Topology, error) {
 	newYork, err := time.LoadLocation("America/New_York")
 	if err != nil {
 		return nil, err
 	}
 	b := streams.NewBuilder().UseJSON()
+	if disorder > 0 {
+		b.SortInputs(disorder)
+	}
 	flights := streams.Source(b, "flights", serde.String, serde.JSON[flight]()).
 		WithTimestampExtractor(func(_ string, f flight) time.Time { return f.Departure })
 	weather := streams.Source(b, "weather", serde.String, serde.JSON[report]()).

@@ -6,7 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
+	"slices"
 	"syscall"
 	"testing"
 	"time"
@@ -51,7 +51,7 @@ type deployment struct {
 	flights   int64 // the number of input records
 }
 
-func newDeployment(t *testing.T, program string, brokers []broker) *deployment {
+func newDeployment(t *testing.T, command []string, brokers []broker) *deployment {
 	client, err := kgo.NewClient(kgo.SeedBrokers(addresses(brokers)...),
 		kgo.MetadataMinAge(50*time.Millisecond), kgo.MetadataMaxAge(time.Second)) // to forget killed brokers soon
 	if err != nil {
@@ -65,7 +65,7 @@ func newDeployment(t *testing.T, program string, brokers []broker) *deployment {
 	})
 	d.awaitFullReplication() // here, so that the instances cannot finish during this wait
 	for range 3 {
-		d.instances = append(d.instances, startInstance(t, program, brokers))
+		d.instances = append(d.instances, startInstance(t, command))
 	}
 	return d
 }
@@ -186,14 +186,14 @@ type instance struct {
 	process *process.Process // the latest run
 }
 
-func startInstance(t *testing.T, program string, brokers []broker) *instance {
+func startInstance(t *testing.T, command []string) *instance {
 	dir := t.TempDir()
 	log, err := os.Create(filepath.Join(dir, "log"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	in := &instance{t: t, state: filepath.Join(dir, "state"), log: log}
-	in.args = []string{program, "-brokers", strings.Join(addresses(brokers), ","), "-state", in.state}
+	in.args = slices.Concat(command, []string{"-state", in.state})
 	in.start()
 	t.Cleanup(func() {
 		in.kill()

@@ -37,11 +37,16 @@ func TestMoldau(t *testing.T) {
 		t.Skip("it kills brokers")
 	}
 	e := newExample(t)
+	output := e.run(startMoldau(t))
+	e.checkDetectsErrors(output)
+}
+
+func startMoldau(t *testing.T) []broker {
 	var brokers []broker
 	for _, node := range subject.StartCluster(t, 3, brokerConfigs...) {
 		brokers = append(brokers, broker{node.Address, node.Kill, func() { node.Restart(t) }})
 	}
-	e.checkDetectsErrors(e.run(brokers))
+	return brokers
 }
 
 func TestApacheKafka(t *testing.T) {
@@ -65,6 +70,7 @@ type example struct {
 	t       *testing.T
 	dir     string
 	program string
+	flags   []string // of program
 	python  string
 	days    string
 	faults  []fault
@@ -97,7 +103,8 @@ func (e *example) run(brokers []broker) (output []byte) {
 	for _, topic := range inputTopics {
 		moldau("produce", topic, filepath.Join(e.dir, topic+".tsv"), "-K", `\t`)
 	}
-	d := newDeployment(e.t, e.program, brokers)
+	command := append([]string{e.program, "-brokers", bootstrap}, e.flags...)
+	d := newDeployment(e.t, command, brokers)
 	d.runWithFaults(e.faults)
 	subject.AwaitMarkers(e.t, d.client, outputTopics...)
 	output = moldau(slices.Concat([]string{"consume", "--until", "end", "-f", `%t\t%k\t%v\n`}, outputTopics)...)

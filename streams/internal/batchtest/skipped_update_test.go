@@ -142,6 +142,28 @@ func TestFailedUpdateOfDerivedTableStopsTheTask(t *testing.T) {
 	}
 }
 
+// The join would keep reading the previous row if it missed a change that has passed its detour.
+func TestPoisonChangeInADetourStopsTheTask(t *testing.T) {
+	t.Parallel()
+	encode := func(dst []byte, v int64) ([]byte, error) {
+		if uint32(v) == rare {
+			return nil, errors.New("unsupported")
+		}
+		return serde.Int64.Append(dst, v)
+	}
+	in := newLoopInput(1, 0)
+	rows := in.table(0).Table
+	// No group has the key of a row, so only the change in the detour causes a result.
+	groups := streams.GroupTable(rows, func(_ string, v int64) (string, int64) { return "all", v }).Count()
+	keepRow := func(row int64, _ streams.Opt[int64]) int64 { return row }
+	joined := streams.LeftJoinTables(rows, groups, keepRow, streams.Materialized("joined"))
+	joined = joined.WithValueSerde(serde.Of(encode, serde.Int64.Decode))
+	r, _ := in.start(t, &generatedStream{Stream: inProcessor(joined.ToStream(), "alert")})
+	r.handleFailures(skipAll)
+	r.sendTo("in0", 0, event{keyOfPartition0(), newValue(1000, rare)}.record())
+	r.expectInternalLoss("accept the row")
+}
+
 // A suppression emits its changes apart from the record that it is processing.
 func TestUndecodableSuppressedChangeStopsTheTask(t *testing.T) {
 	t.Parallel()
