@@ -68,7 +68,7 @@ func (d *branchDecoder) Decode(raw *record.Record) (moldau.Timestamp, error) {
 func (d *branchDecoder) Process() { d.current.Process() }
 
 // Prefetcher returns nil, because the keys of a batch belong to different operators.
-func (d *branchDecoder) Prefetcher() func([][]byte) error { return nil }
+func (d *branchDecoder) Prefetcher() taskrunner.Prefetcher { return nil }
 
 func cutBranchHeader(headers []Header) (rest []Header, name []byte, ok bool) {
 	last := len(headers) - 1

@@ -119,9 +119,7 @@ func initSource[K, V any](
 					}
 				}
 			}
-			// During out.open, a downstream store may have registered a function that loads the
-			// rows for a batch of keys. Once returns that function, or nil if there is none.
-			prefetch := taskrunner.Once(t, prefetchKey{n}, func() func([][]byte) error { return nil })
+			prefetcher := *taskPrefetcher(t, n) // a downstream store may have set it during out.open
 			var stragglers *stragglerIndex[K, V]
 			if !n.hasInternalTopic {
 				stragglers = taskStragglerIndex[K, V](t, n)
@@ -138,7 +136,7 @@ func initSource[K, V any](
 				in.keyHashes = newKeyHashCheck(t, n, topic)
 				// Prefetching needs equal key bytes in the topic and in the store.
 				if !dependsOnTopic(keys) {
-					in.prefetch = prefetch
+					in.prefetcher = prefetcher
 				}
 				return in
 			}
@@ -169,7 +167,7 @@ type sourceDecoder[K, V any] struct {
 	keyHashes   *keyHashCheck   // may be nil
 	values      serde.Serde[V]
 	next        func(*Record[K, V])
-	prefetch    func([][]byte) error
+	prefetcher  taskrunner.Prefetcher
 	stragglers  *stragglerIndex[K, V] // nil for an internal topic
 	record      Record[K, V]
 }
@@ -218,7 +216,12 @@ func (d *sourceDecoder[K, V]) deserialize(raw *record.Record) (err error) {
 
 func (d *sourceDecoder[K, V]) Process() { d.next(&d.record) }
 
-func (d *sourceDecoder[K, V]) Prefetcher() func([][]byte) error { return d.prefetch }
+func (d *sourceDecoder[K, V]) Prefetcher() taskrunner.Prefetcher { return d.prefetcher }
 
-// prefetchKey is the key under which a task holds the prefetch function of a source.
+// prefetchKey is the key under which a task holds the prefetcher of a source.
 type prefetchKey struct{ source *node }
+
+// taskPrefetcher returns the task's variable for the prefetcher of source.
+func taskPrefetcher(t *taskrunner.Task, source *node) *taskrunner.Prefetcher {
+	return taskrunner.Once(t, prefetchKey{source}, func() *taskrunner.Prefetcher { return new(taskrunner.Prefetcher) })
+}

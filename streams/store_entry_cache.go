@@ -216,19 +216,21 @@ type prefetchingReader interface {
 // enablePrefetch arranges for the keys of source's records to be loaded in batches before the
 // records are processed. It does nothing unless source is a source node (ST-P1).
 func (c *entryCache[K, V]) enablePrefetch(task *taskrunner.Task, source *node) {
-	if source.kind == sourceNode {
-		// Once keeps the first function that is registered under this key, where the source finds
-		// it.
-		taskrunner.Once(task, prefetchKey{source}, func() func([][]byte) error { return c.prefetch })
+	if source.kind != sourceNode {
+		return
+	}
+	prefetcher := taskPrefetcher(task, source)
+	if *prefetcher == nil { // a source prefetches for only one cache
+		*prefetcher = c
 	}
 }
 
-// prefetch loads those of the serialized keys that are not cached, with one store lookup. Keys that
+// HasUncachedState implements taskrunner.Prefetcher.
+func (c *entryCache[K, V]) HasUncachedState() bool { return !c.complete }
+
+// Prefetch loads those of the serialized keys that are not cached, with one store lookup. Keys that
 // the store lacks are cached as absent. It modifies keys.
-func (c *entryCache[K, V]) prefetch(keys [][]byte) error {
-	if c.complete {
-		return nil
-	}
+func (c *entryCache[K, V]) Prefetch(keys [][]byte) error {
 	keys = slices.DeleteFunc(keys, func(key []byte) bool {
 		_, ok := c.slotOf(key)
 		return ok || key == nil
@@ -448,10 +450,10 @@ func (c *entryCache[K, V]) Emit() {
 
 // Save is the second step of a commit. It writes the modified entries to the store, in key order.
 func (c *entryCache[K, V]) Save() error {
-	slices.SortFunc(c.dirty, c.compareKeys)
+	c.sortByKey(c.dirty)
 	for _, slot := range c.dirty {
 		entry := &c.slots[slot]
-		c.key = append(append(c.key[:0], entry.rawKey...), c.keySuffix...)
+		c.setStoreKey(entry)
 		if !entry.present {
 			if c.order != nil {
 				c.order.raise(c.order.highestDeletion, entry.time)
@@ -473,12 +475,40 @@ func (c *entryCache[K, V]) Save() error {
 	return nil
 }
 
+// setStoreKey sets c.key to the key that entry has in the store.
+func (c *entryCache[K, V]) setStoreKey(entry *cacheEntry[K, V]) {
+	c.key = entry.keyPrefix.AppendKey(c.key[:0], entry.rawKey)
+	c.key = append(c.key, c.keySuffix...)
+}
+
+// sortByKey sorts slots by their serialized keys. It sorts copies of their prefixes, which are
+// adjacent in memory, unlike the entries.
+func (c *entryCache[K, V]) sortByKey(slots []int32) {
+	type prefixedSlot struct {
+		prefix slotindex.Prefix
+		slot   int32
+	}
+	prefixed := make([]prefixedSlot, len(slots))
+	for i, slot := range slots {
+		prefixed[i] = prefixedSlot{prefix: c.slots[slot].keyPrefix, slot: slot}
+	}
+	slices.SortFunc(prefixed, func(a, b prefixedSlot) int {
+		if a.prefix != b.prefix {
+			return a.prefix.Compare(b.prefix)
+		}
+		return c.compareKeys(a.slot, b.slot)
+	})
+	for i, p := range prefixed {
+		slots[i] = p.slot
+	}
+}
+
 // saveDeletions must follow Save if c.defersDeletions is set.
 func (c *entryCache[K, V]) saveDeletions() {
 	for _, slot := range c.dirty {
 		entry := &c.slots[slot]
 		if entry.stored && !entry.present {
-			c.key = append(append(c.key[:0], entry.rawKey...), c.keySuffix...)
+			c.setStoreKey(entry)
 			c.store.Delete(c.key, entry.time)
 		}
 	}

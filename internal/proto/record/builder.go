@@ -43,20 +43,23 @@ func NewBuilder(base moldau.Offset) *Builder {
 
 // Add appends r to the batch and does not retain it. r.Offset is ignored, because records are
 // numbered consecutively from BaseOffset.
-func (b *Builder) Add(r Record) {
+func (b *Builder) Add(r Record) { b.AddFrom(&r) }
+
+// AddFrom is like Add, but saves a caller that has a pointer the copy of the struct.
+func (b *Builder) AddFrom(r *Record) {
 	if b.count == 0 {
 		b.baseTimestamp, b.maxTimestamp = r.Timestamp, r.Timestamp
 	}
 	b.maxTimestamp = max(b.maxTimestamp, r.Timestamp)
 	timestampDelta := int64(r.Timestamp - b.baseTimestamp)
-	b.records = appendVarint(b.records, int64(bodyLen(&r, timestampDelta, b.count)))
-	b.records = append(b.records, 0) // attributes
-	b.records = appendVarint(b.records, timestampDelta)
-	b.records = appendVarint(b.records, int64(b.count))
-	b.records = appendNullable(b.records, r.Key)
-	b.records = appendNullable(b.records, r.Value)
-	b.records = appendVarint(b.records, int64(len(r.Headers)))
-	b.records = appendHeaders(b.records, r.Headers)
+	records := appendVarint(b.records, int64(bodyLen(r, timestampDelta, b.count)))
+	records = append(records, 0) // attributes
+	records = appendVarint(records, timestampDelta)
+	records = appendVarint(records, int64(b.count))
+	records = appendNullable(records, r.Key)
+	records = appendNullable(records, r.Value)
+	records = appendVarint(records, int64(len(r.Headers)))
+	b.records = appendHeaders(records, r.Headers)
 	b.count++
 }
 
@@ -80,10 +83,12 @@ func bodyLen(r *Record, timestampDelta int64, offsetDelta int32) int {
 }
 
 func appendNullable(b, v []byte) []byte {
+	length := len(v)
 	if v == nil {
-		return appendVarint(b, -1)
+		length = -1
 	}
-	return append(appendVarint(b, int64(len(v))), v...)
+	b = appendVarint(b, int64(length))
+	return append(b, v...)
 }
 
 func nullableLen(v []byte) int {

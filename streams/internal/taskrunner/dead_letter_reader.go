@@ -61,7 +61,7 @@ func (c *sourceClock) deadLetterLimit(name string, s *progressSnapshot) moldau.T
 // followDeadLetterWriter takes the watermark from the header of a dead letter.
 func (t *Task) followDeadLetterWriter(in *Input, name string, watermark moldau.Timestamp) {
 	now := t.worker.now
-	reached := in.times().confirmed
+	reached := in.confirmedTime()
 	in.clock.current = in.producer(ordinaryProducers, now)
 	isOwn := name == deadLetterWriterName(t.worker.instance.config.Application) // it would wait for itself
 	if isOwn || in.readsAppendTime() {

@@ -15,8 +15,8 @@ type inputPartition struct {
 	initialPartitions int32  // of its topic; only if source.Latest is set
 	queue             *queue
 	newHandler        func(topic string) SourceHandler
-	prefetch          func(keys [][]byte) error // loads the state of a batch's keys; may be nil
-	keys              [][]byte                  // scratch
+	prefetcher        Prefetcher // may be nil
+	keys              [][]byte   // scratch
 	codecs            record.Codecs
 	position          moldau.Offset // the offset to commit: all earlier records are processed
 	// epoch is committed with position. It is the leader epoch of the last processed record, or of a
@@ -246,11 +246,11 @@ func (p *inputPartition) openBatch(c *record.Cursor, b record.Batch) error {
 	if err := c.Open(&p.codecs, b); err != nil {
 		return err
 	}
-	if p.prefetch == nil {
+	if p.prefetcher == nil || !p.prefetcher.HasUncachedState() {
 		return nil
 	}
 	p.keys = c.Keys(p.keys[:0])
-	return p.prefetch(p.keys)
+	return p.prefetcher.Prefetch(p.keys)
 }
 
 // advance moves the input past the current record.

@@ -195,5 +195,5 @@ func (t *Task) openLanes(p *inputPartition) {
 		p.lanes[lane].next = p.position + ahead
 		p.lanes[lane].scanned = p.position + ahead
 	}
-	p.prefetch = p.lanes[0].handler.Prefetcher()
+	p.prefetcher = p.lanes[0].handler.Prefetcher()
 }

@@ -157,9 +157,16 @@ type SourceHandler interface {
 	Decode(r *record.Record) (at moldau.Timestamp, err error)
 	// Process passes the decoded record downstream.
 	Process()
-	// Prefetcher returns a function to call with the keys of each upcoming batch (nil for null
-	// keys), or nil if no operator prefetches.
-	Prefetcher() func(keys [][]byte) error
+	// Prefetcher returns nil if no operator prefetches.
+	Prefetcher() Prefetcher
+}
+
+// Prefetcher loads the state of a batch's keys before its records are processed.
+type Prefetcher interface {
+	// HasUncachedState reports whether Prefetch could load anything.
+	HasUncachedState() bool
+	// Prefetch takes the serialized keys, with nil for a null key. It may modify the slice.
+	Prefetch(keys [][]byte) error
 }
 
 // The types of the parts of the runtime that package streams uses.

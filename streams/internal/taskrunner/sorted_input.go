@@ -95,7 +95,7 @@ func (t *Task) openSorter(p *inputPartition, committed entries) error {
 	p.sorter = s
 	p.queue.isSorted = true
 	p.lanes[0].isFromSorter = true
-	p.prefetch = nil // the keys of a batch are not the next ones to be processed
+	p.prefetcher = nil // the keys of a batch are not the next ones to be processed
 	t.sorters = append(t.sorters, s)
 	t.worker.instance.bufferedPartitions.Add(1)
 	t.RegisterCache(math.MaxInt /* order */, s.buffer.store, s.buffer)
@@ -163,7 +163,7 @@ func (s *sorter) mayStartChunk() bool {
 func (s *sorter) startChunk() {
 	s.reportGrowth()
 	s.chunkBytes = 0
-	s.chunkStart = min(s.reader.times().confirmed, s.lastTime)
+	s.chunkStart = min(s.reader.confirmedTime(), s.lastTime)
 }
 
 var errBehindSort = errors.New("SortInputs has already released later records, so this one is processed out of " +

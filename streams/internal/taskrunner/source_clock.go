@@ -167,18 +167,31 @@ type partitionTimes struct {
 	jump      moldau.Timestamp // with the last record in any case
 }
 
+// timeLimit returns the highest time that the partition may have, whatever its producers have reached.
+func (p *inputPartition) timeLimit() moldau.Timestamp {
+	if p.clock.unknownWriters > 0 {
+		return p.clock.heldAt
+	}
+	if len(p.clock.producers) == 0 {
+		return moldau.NoTimestamp
+	}
+	return maxWatermark
+}
+
+// confirmedTime returns the lowest confirmed time among the partition's producers.
+func (p *inputPartition) confirmedTime() moldau.Timestamp {
+	lowest := p.timeLimit()
+	for _, t := range p.clock.producers {
+		lowest = min(lowest, t.confirmed)
+	}
+	return lowest
+}
+
 // times returns the lowest times among the partition's producers.
 func (p *inputPartition) times() partitionTimes {
-	limit := maxWatermark
-	if len(p.clock.producers) == 0 {
-		limit = moldau.NoTimestamp
-	}
-	if p.clock.unknownWriters > 0 {
-		limit = p.clock.heldAt
-	}
-	lowest := partitionTimes{confirmed: limit, latest: limit, jump: limit}
+	limit := p.timeLimit()
+	lowest := partitionTimes{confirmed: p.confirmedTime(), latest: limit, jump: limit}
 	for _, t := range p.clock.producers {
-		lowest.confirmed = min(lowest.confirmed, t.confirmed)
 		lowest.latest = min(lowest.latest, t.latest(p.clock.config))
 		lowest.jump = min(lowest.jump, max(t.confirmed, t.last))
 	}
@@ -241,7 +254,7 @@ func (t *Task) advanceSource(in *Input) {
 		reached := plausibleTime(times.confirmed, times.latest, config.futureThreshold(t.worker.now))
 		in.watermark = max(in.watermark, reached)
 	} else if mayRunAhead && !in.clock.mayHaveUpstreamWriters() {
-		in.watermark = max(in.watermark, in.times().confirmed)
+		in.watermark = max(in.watermark, in.confirmedTime())
 	}
 }
 

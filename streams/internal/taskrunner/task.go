@@ -263,8 +263,10 @@ func (t *Task) process(limit int, startsRound bool) (failed *Input, n int, err e
 		if err != nil {
 			return nil, n, err
 		}
-		if err := t.firePostponedTimers(); err != nil {
-			return nil, n, err
+		if len(t.detours) > 0 {
+			if err := t.firePostponedTimers(); err != nil {
+				return nil, n, err
+			}
 		}
 		if in == nil {
 			err = t.bufferRecords(limit, &n)
