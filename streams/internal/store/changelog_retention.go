@@ -3,8 +3,11 @@ package store
 import (
 	"encoding/binary"
 	"errors"
+	"slices"
+	"strconv"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/offsetmeta"
 )
 
 // changelogPrefix is the part of a windowed store's changelog below offset end. latest is the
@@ -18,7 +21,7 @@ type changelogPrefix struct {
 	latest moldau.Timestamp
 }
 
-// maxPrefixes limits Store.prefixes. Above the limit, every other prefix is dropped.
+// maxPrefixes limits Store.prefixes.
 const maxPrefixes = 64
 
 // NextPurgeOffset records the current changelog position, and returns the offset below which the
@@ -36,11 +39,7 @@ func (s *Store) NextPurgeOffset() moldau.Offset {
 		s.prefixes[n-1].end = s.position
 	}
 	if len(s.prefixes) > maxPrefixes {
-		thinned := s.prefixes[:0]
-		for i := 1; i < len(s.prefixes); i += 2 {
-			thinned = append(thinned, s.prefixes[i])
-		}
-		s.prefixes = thinned
+		s.thinPrefixes()
 	}
 	// s.start is the first offset that the last checkpoint needs, and s.purged the previous result.
 	if s.start == s.purged {
@@ -48,6 +47,50 @@ func (s *Store) NextPurgeOffset() moldau.Offset {
 	}
 	s.purged = s.start
 	return s.start
+}
+
+// thinPrefixes drops the prefix whose neighbors are closest to each other. It keeps the oldest one,
+// because no prefix would otherwise last until a long retention has ended.
+func (s *Store) thinPrefixes() {
+	gapWithout := func(n int) moldau.Offset { return s.prefixes[n+1].end - s.prefixes[n-1].end }
+	at := 1
+	for n := 2; n < len(s.prefixes)-1; n++ {
+		if gapWithout(n) < gapWithout(at) {
+			at = n
+		}
+	}
+	s.prefixes = slices.Delete(s.prefixes, at, at+1)
+}
+
+// PurgeEntryPrefix starts the name of the entry with a store's oldest changelogPrefix. The hash of the
+// store's name and the prefix's highest timestamp, in hexadecimal, follow. The value is the prefix's end.
+const PurgeEntryPrefix = EntryPrefix + "<"
+
+func (s *Spec) purgeEntryPrefix() string { return PurgeEntryPrefix + offsetmeta.HashStore(s.Name) }
+
+// PurgeEntry returns an entry that the task may commit with the result of the preceding Checkpoint.
+// Without it, only an owner that runs for a whole retention period could purge the changelog.
+func (s *Store) PurgeEntry() (_ CommittedEntry, ok bool) {
+	if s.spec.TimeSuffixLen == 0 || s.last.end <= s.start {
+		return CommittedEntry{}, false
+	}
+	oldest := changelogPrefix{end: s.last.end, latest: s.latest}
+	if len(s.prefixes) > 0 {
+		oldest = s.prefixes[0]
+	}
+	return CommittedEntry{
+		Name:  s.spec.purgeEntryPrefix() + strconv.FormatInt(int64(oldest.latest), 16),
+		Value: int64(min(oldest.end, s.last.end)), // a restore verifies the changelog only that far
+	}, true
+}
+
+// parsePurgeEntry returns the prefix in an entry, given the end of its name, or nil if that is invalid.
+func parsePurgeEntry(latestHex string, value int64) []changelogPrefix {
+	latest, err := strconv.ParseInt(latestHex, 16, 64)
+	if err != nil {
+		return nil
+	}
+	return []changelogPrefix{{end: moldau.Offset(value), latest: moldau.Timestamp(latest)}}
 }
 
 // dropExpiredPrefixes advances s.start, the first offset that the store still needs, past the

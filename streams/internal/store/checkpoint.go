@@ -49,6 +49,8 @@ type checkpoint struct {
 	isAccepted    bool          // `moldau streams accept` has allowed any mismatch with the changelog
 	topicHash     uint32        // of the changelog's topic ID; 0 if unknown
 	generation    uint32        // orders checkpoints whose end has moved back; 0 if unknown
+
+	prefixes []changelogPrefix // from Store.PurgeEntry; may be empty
 }
 
 func (c checkpoint) exists() bool { return c.format != "" }
@@ -131,6 +133,7 @@ const hashDigits = 8
 // newest, because an input that the topology did not read for a while has an older one.
 func (s *Store) findCheckpoint(byInput [][]CommittedEntry) (newest checkpoint) {
 	ofEnd, ofStart, ofTopic := s.spec.entryPrefixes()
+	ofPurge := s.spec.purgeEntryPrefix()
 	for _, entries := range byInput {
 		var c checkpoint
 		for _, e := range entries {
@@ -148,6 +151,9 @@ func (s *Store) findCheckpoint(byInput [][]CommittedEntry) (newest checkpoint) {
 				c.hasStart = true
 				c.start = moldau.Offset(e.Value)
 				c.transactional = rest[hashDigits] == 'x'
+			}
+			if rest, ok := strings.CutPrefix(name, ofPurge); ok {
+				c.prefixes = parsePurgeEntry(rest, e.Value)
 			}
 			if name == ofTopic {
 				c.generation = uint32(e.Value >> 32)

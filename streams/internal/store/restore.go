@@ -164,6 +164,7 @@ func (s *Store) replayAndCheck(
 	if committed.last.isKnown() && committed.last.end > s.last.end {
 		s.last = committed.last
 	}
+	s.prefixes = committed.prefixes
 	return s.loadLatestTimestamp() // of the rows; it decides when the changelog may be purged
 }
 

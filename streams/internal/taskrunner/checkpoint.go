@@ -302,7 +302,11 @@ func (t *Task) updateCheckpoint() error {
 		if err != nil {
 			return fmt.Errorf("task %v: %w", t.ID, err)
 		}
-		for _, e := range all[:c.fitting[s]] {
+		chosen := all[:c.fitting[s]]
+		if purge, ok := s.PurgeEntry(); ok && len(chosen) > 0 {
+			chosen = append(chosen, purge)
+		}
+		for _, e := range chosen {
 			*t.metadataEntry(e.Name) = moldau.Timestamp(e.Value)
 			c.names = append(c.names, e.Name)
 		}

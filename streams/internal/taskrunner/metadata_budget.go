@@ -155,6 +155,9 @@ func (b *metadataBudget) releaseOptional(name string) {
 // most commits do not have.
 func (e entries) dropOptionalToAvoidPacking(optional []optionalEntries, progress inputProgress) {
 	excess := metadataBytes(slices.Collect(maps.Keys(e))) + len(progress.append(nil)) - offsetmeta.MaxBytes
+	if excess > 0 {
+		excess -= e.dropPurgeEntries(excess)
+	}
 	var omitted []string
 	for _, names := range slices.Backward(optional) {
 		if excess <= 0 {
@@ -173,6 +176,19 @@ func (e entries) dropOptionalToAvoidPacking(optional []optionalEntries, progress
 	for _, name := range omitted {
 		delete(e, name)
 	}
+}
+
+// dropPurgeEntries removes results of Store.PurgeEntry until it has freed excessBytes, or none is left.
+// No room is reserved for them, so that they displace no other entry.
+func (e entries) dropPurgeEntries(excessBytes int) (freedBytes int) {
+	for _, name := range slices.Sorted(maps.Keys(e.selectPrefixes(store.PurgeEntryPrefix))) {
+		if freedBytes >= excessBytes {
+			break
+		}
+		freedBytes += entryBytes(name)
+		delete(e, name)
+	}
+	return freedBytes
 }
 
 // chooseMetadataEntries decides which entries the task commits. Its operators and inputs must be
