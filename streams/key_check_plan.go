@@ -17,7 +17,8 @@ type keyGroup struct {
 }
 
 // keyCheck describes the check of the keys that a node emits. That node is the last one before an
-// operator that keeps state by key, so records that a filter drops are not checked.
+// operator that keeps state by key, so records that a filter drops are not checked. If a sort precedes the
+// operator, the check precedes the sort, because a released record has no topic and offset.
 type keyCheck struct {
 	group *keyGroup
 	// joinedOrMerged is set if the keys are looked up in another input, or the reverse, or if they
@@ -41,6 +42,9 @@ func (n *node) isKeyed() bool {
 	usesState := n.isTable || len(n.stores) > 0 || len(n.joinedWith) > 0
 	return usesState && !n.isUserProcessor && !n.global && !n.isSort()
 }
+
+// hasCheckedInput reports whether the keys on which n or a later operator depends are checked before n.
+func (n *node) hasCheckedInput() bool { return n.isKeyed() || n.isSort() }
 
 // isPlacedByKey reports whether n is a source whose records are partitioned by key. Those of a
 // detour, and the responses of a foreign-key join, instead return to the partition that they came
@@ -213,7 +217,8 @@ func addKeyChecks(n *node, stores []*storeSpec) {
 		// n counts even if it is a processor, which may keep state or look up a table by these
 		// keys.
 		feedsUserOfKeys := slices.ContainsFunc(upstream, func(child *node) bool {
-			return slices.Contains(child.parentsWithoutDetours(), site) && (child.isKeyed() || child == n)
+			needsCheck := child.hasCheckedInput() || child == n
+			return needsCheck && slices.Contains(child.parentsWithoutDetours(), site)
 		})
 		source := site.findUncheckedSource()
 		if !feedsUserOfKeys || source == nil {
@@ -251,14 +256,14 @@ func addKeyChecks(n *node, stores []*storeSpec) {
 }
 
 // findUncheckedSource returns a source whose records reach the output of n with their keys, without
-// passing an operator that keeps state by key. It returns nil if there is none.
+// passing a sort or an operator that keeps state by key. It returns nil if there is none.
 func (n *node) findUncheckedSource() *node {
 	pending := []*node{n}
 	for i := 0; i < len(pending); i++ {
 		switch at := pending[i]; {
 		case at.isPlacedByKey():
 			return at
-		case !at.isKeyed() && !at.rekeyed:
+		case !at.hasCheckedInput() && !at.rekeyed:
 			pending = append(pending, filterNodes(at.parentsWithoutDetours(), func(p *node) bool {
 				return !slices.Contains(pending, p)
 			})...)

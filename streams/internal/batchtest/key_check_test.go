@@ -1,6 +1,7 @@
 package batchtest
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -153,5 +154,44 @@ func TestMisplacedKeyIsCheckedAgain(t *testing.T) {
 		i.stalledTopic = stalled
 		r.restartAll()
 		r.settle()
+	}
+}
+
+func TestMisplacedKeyBehindBuffer(t *testing.T) {
+	t.Parallel()
+	grace := streams.Grace(time.Minute)
+	concat := func(left, right string) string { return left + right }
+	versioned := streams.Versioned(time.Hour)
+	for name, describe := range map[string]func(b *streams.Builder, in, other textStream) textStream{
+		"all inputs": func(b *streams.Builder, in, other textStream) textStream {
+			b.SortInputs(time.Minute)
+			return streams.JoinTable(in, other.ToTable(), concat)
+		},
+		"asynchronous call": func(_ *streams.Builder, in, other textStream) textStream {
+			call := func(_ context.Context, _, v string) (string, error) { return v, nil }
+			return streams.JoinTable(streams.AsyncMapValues(in, 4, call), other.ToTable(), concat)
+		},
+		"stream": func(_ *streams.Builder, in, other textStream) textStream {
+			return streams.JoinTable(in.SortByTime(grace), other.ToTable(versioned), concat)
+		},
+		"table": func(_ *streams.Builder, in, other textStream) textStream {
+			return streams.JoinTable(other, in.SortByTime(grace).ToTable(versioned), concat, grace)
+		},
+		"merge": func(_ *streams.Builder, in, other textStream) textStream {
+			mapped := streams.MapValues(in.Merge(other).SortByTime(grace), strings.ToUpper)
+			return mapped.GroupByKey().Reduce(concat).ToStream()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			b := streams.NewBuilder()
+			describe(b, textSource(b, "in"), textSource(b, "other")).To("out")
+			r := newTextRun(t, 2)
+			r.start(1, build(t, b).Plan(), textConfig())
+			r.put("other", 0, minute(0), "a")
+			r.put("in", 1, minute(1), "a")
+			r.instances[0].config.Bounded = true
+			r.expectRefusal("topic in is not partitioned as declared")
+		})
 	}
 }
