@@ -29,6 +29,7 @@ type TableView[K, V any] struct {
 	// beginRead runs before each read. For a Table, it sets the time of the lookup, which the caller
 	// must end. For a GlobalTable, it evicts the cached rows that have changed.
 	beginRead        func()
+	readTime         *moldau.Timestamp // of the task
 	late             *lateReads
 	order            tableOrder
 	checkWindowOrder func(K)
@@ -60,6 +61,7 @@ func (t Table[K, V]) Open(c AnyContext) *TableView[K, V] {
 	v := &TableView[K, V]{
 		reader:           t.openReader(task),
 		beginRead:        beginRead,
+		readTime:         readTime,
 		late:             late,
 		order:            t.openOrder(task),
 		checkWindowOrder: t.openWindowOrderCheck(task),
@@ -81,6 +83,7 @@ func (t GlobalTable[K, V]) Open(c AnyContext) *TableView[K, V] {
 	return &TableView[K, V]{
 		reader:           &cache.entryCache,
 		beginRead:        cache.invalidateChanged,
+		readTime:         taskReadTime(task),
 		late:             taskLateReads(task),
 		checkWindowOrder: func(K) {},
 		copyKey:          copier[K](),
@@ -135,6 +138,7 @@ func (v *TableView[K, V]) scan(keys keyRange[K]) iter.Seq2[KeyValue[K, V], error
 	return isolateRows(func(yield func(KeyValue[K, V], error) bool) {
 		v.beginScan()
 		defer v.endScan()
+		yield = v.resumingScan(yield)
 		if keys.hasBounds() || keys.reverse {
 			scanReaderRange(v.reader, keys, yield)
 		} else {
@@ -147,6 +151,17 @@ func (v *TableView[K, V]) scan(keys keyRange[K]) iter.Seq2[KeyValue[K, V], error
 func (v *TableView[K, V]) beginScan() {
 	v.beginRead()
 	v.late.endLookup()
+}
+
+// resumingScan wraps yield so that the scan keeps its read time. A record that the processor forwards may
+// reach a lookup, which sets that time for the whole task.
+func (v *TableView[K, V]) resumingScan(yield func(KeyValue[K, V], error) bool) func(KeyValue[K, V], error) bool {
+	scanTime := *v.readTime
+	return func(row KeyValue[K, V], err error) bool {
+		more := yield(row, err)
+		*v.readTime = scanTime
+		return more
+	}
 }
 
 // endScan checks the order of the scan and the table's updates.
@@ -172,7 +187,7 @@ func FetchWindows[K, V any](
 			isAbsent = false
 			return yield(row, err)
 		}
-		fetchFromReader(v.reader, windowed, timestamp(from), timestamp(to), yieldFound)
+		fetchFromReader(v.reader, windowed, timestamp(from), timestamp(to), v.resumingScan(yieldFound))
 		if !isAbsent {
 			return
 		}
