@@ -44,6 +44,7 @@ func GroupTable[K, V any, L comparable, W any](t Table[K, V], f func(K, V) (L, W
 		sendsRowKeys: new(bool),
 		isLookedUp:   new(bool),
 	}
+	isSameGroup := keyEquality[L]()
 	t.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
 		next, out := g.changes.open(task), new(Record[L, Change[W]])
 		emit := func(r *Record[K, Change[V]], key L, change Change[W]) {
@@ -61,7 +62,7 @@ func GroupTable[K, V any, L comparable, W any](t Table[K, V], f func(K, V) (L, W
 				key, value := f(r.Key, updated.value)
 				newKey, change.New = key, Some(value)
 			}
-			if change.Old.ok && change.New.ok && oldKey == newKey {
+			if change.Old.ok && change.New.ok && isSameGroup(oldKey, newKey) {
 				emit(r, newKey, change)
 				return
 			}
