@@ -65,6 +65,7 @@ type node struct {
 	openFor                moldau.Timestamp  // maximum time from a window's last record until it closes
 	maxOutputDelay         moldau.Timestamp  // how far its output may lag behind its stream time
 	zonedWindows           *Windows          // its windows, if their length depends on a time zone or the calendar
+	windowsFrom            *node             // the table whose windows it has, across a repartition topic
 	hasInclusiveEnd        bool              // its windows include their end, as sessions do
 	holdsUntilWindowCloses bool              // it holds each row until the row's window closes
 	emitsEarly             bool              // it also emits the rows of open windows, because of EmitEarly

@@ -81,6 +81,9 @@ func (n *node) upstreamGrace() (grace, open moldau.Timestamp) {
 // timeUntilClosed returns the time from ts until the windows that reach n and contain ts have all
 // closed. No window that starts after ts is closed by then.
 func (n *node) timeUntilClosed(ts moldau.Timestamp) (d moldau.Timestamp) {
+	if n.windowsFrom != nil {
+		return n.windowsFrom.timeUntilClosed(ts)
+	}
 	if w := n.zonedWindows; w != nil { // a time zone or the calendar makes their lengths vary
 		return w.boundaryAfter(ts, w.size) + w.grace - ts
 	}

@@ -78,6 +78,7 @@ func TopNWindows[K, V any, G comparable, S Score](
 	// The result has the windows of t, which a downstream SuppressUntilWindowCloses must know.
 	result.windowGrace = &grace
 	result.openFor = open
+	result.windowsFrom = t.out.node
 	// Windows that close are deleted later, which needs an index of the rows by timestamp.
 	if grace >= 0 {
 		top.retention = max(2*open, milliseconds(o.retention))
