@@ -29,8 +29,9 @@ type Guarantee int
 const (
 	// ExactlyOnce reflects each input record exactly once in state and output, despite failures.
 	ExactlyOnce Guarantee = iota
-	// AtLeastOnce may process some records again after a failure. A commit is then not atomic, which
-	// can also damage state; see docs/develop/streams/failures.md.
+	// AtLeastOnce may process some records again after a failure, but loses none. It does without
+	// transactions only if the topology has no state stores other than global tables. Any other
+	// topology runs as with ExactlyOnce, because a partial commit would lose updates and tombstones.
 	AtLeastOnce
 )
 
@@ -186,8 +187,8 @@ func New(t *Topology, c Config) (*App, error) {
 	if c.ArrivalOrder && c.MaxTaskIdle > 0 {
 		return nil, errors.New("invalid config: with ArrivalOrder no record waits, so MaxTaskIdle must be 0")
 	}
-	if (c.ArrivalOrder || c.Guarantee == AtLeastOnce) && t.plan.SortsInputs {
-		return nil, errors.New("invalid config: SortInputs supports neither ArrivalOrder nor AtLeastOnce")
+	if c.ArrivalOrder && t.plan.SortsInputs {
+		return nil, errors.New("invalid config: SortInputs does not support ArrivalOrder")
 	}
 	c.IdleTimeout = cmp.Or(c.IdleTimeout, defaultIdleTimeout)
 	if c.StandbyReplicas < 0 || c.AcceptableRecoveryLag < 0 {
@@ -228,6 +229,12 @@ func New(t *Topology, c Config) (*App, error) {
 		c.State = state.NewMemory()
 	}
 	c.Logger = cmp.Or(c.Logger, slog.Default())
+	if c.Guarantee == AtLeastOnce && t.plan.NeedsTransactions() {
+		c.Logger.Warn("using transactions despite AtLeastOnce, because the topology has state stores; allow the "+
+			"application to write its transactional IDs, and read its output with isolation.level=read_committed",
+			"application", c.ApplicationID, "transactional_id_prefix", c.ApplicationID+"/")
+		c.Guarantee = ExactlyOnce
+	}
 	a.config = c
 	return a, nil
 }

@@ -20,7 +20,7 @@ import (
 //
 // A table applies its updates by timestamp, and no longer by offset. Each input record is also written
 // to a changelog, and partitions cannot be added to the input topics. An input must not result from the
-// application's own output. Build rejects a SourcePattern, and New rejects ArrivalOrder and AtLeastOnce.
+// application's own output. Build rejects a SourcePattern, and New rejects ArrivalOrder.
 func (b *Builder) SortInputs(grace time.Duration) *Builder {
 	if grace < 0 {
 		b.addError("the grace period of SortInputs, %v, must not be negative", grace)

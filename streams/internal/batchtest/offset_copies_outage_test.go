@@ -20,15 +20,8 @@ import (
 
 func TestWritingOffsetCopiesIsNotAuthorized(t *testing.T) {
 	t.Parallel()
-	for name, config := range map[string]streams.Config{
-		"exactly-once":  {},
-		"at-least-once": {Guarantee: streams.AtLeastOnce},
-	} {
-		t.Run(name, func(t *testing.T) {
-			c := startWithCopiesACLs(t, false /* exists */, kadm.OpDescribe, kadm.OpCreate)
-			countOnBroker(t, c, config).expect(t, cannotWriteCopies)
-		})
-	}
+	c := startWithCopiesACLs(t, false /* exists */, kadm.OpDescribe, kadm.OpCreate)
+	countOnBroker(t, c, streams.Config{}).expect(t, cannotWriteCopies)
 }
 
 const cannotWriteCopies = "cannot write copies of the offsets"

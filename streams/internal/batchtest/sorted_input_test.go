@@ -226,12 +226,9 @@ func TestSortedTombstoneFollowsItsRow(t *testing.T) {
 func TestSortInputsRejectsWhatItCannotSort(t *testing.T) {
 	t.Parallel()
 	topology := build(t, sortedCopy(0))
-	for _, config := range []streams.Config{{ArrivalOrder: true}, {Guarantee: streams.AtLeastOnce}} {
-		config.ApplicationID = application
-		config.Brokers = []string{"localhost:1"}
-		if _, err := streams.New(topology, config); !strings.Contains(fmt.Sprint(err), "SortInputs") {
-			t.Errorf("New returns %v for %+v", err, config)
-		}
+	config := streams.Config{ApplicationID: application, Brokers: []string{"localhost:1"}, ArrivalOrder: true}
+	if _, err := streams.New(topology, config); !strings.Contains(fmt.Sprint(err), "SortInputs") {
+		t.Errorf("New returns %v with ArrivalOrder", err)
 	}
 	b := streams.NewBuilder().SortInputs(0)
 	streams.SourcePattern(b, "in.*", serde.String, serde.String)

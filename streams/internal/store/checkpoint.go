@@ -221,15 +221,23 @@ func (s *Store) expectsNoLaterRecords(c checkpoint) bool {
 	return c.transactional && s.manager.config.ExactlyOnce
 }
 
-// isAheadOf reports whether the restore has found updates that the transaction of c does not include. The
-// records below c.start do not count, because the owner that committed c may never have seen them.
-func (s *Store) isAheadOf(c checkpoint) bool {
-	hasLaterRecords := s.last.isKnown() && s.last.end > max(c.last.end, c.start)
-	return c.transactional && hasLaterRecords
+// isAheadOf reports whether the restore has found updates that the transaction of c does not include.
+func (s *Store) isAheadOf(c checkpoint) bool { return c.transactional && s.hasRecordsAfter(c) }
+
+// hasRecordsAfter reports whether the restore has found records after the last one of c. The records
+// below c.start do not count, because the owner that committed c may never have seen them.
+func (s *Store) hasRecordsAfter(c checkpoint) bool {
+	return s.last.isKnown() && s.last.end > max(c.last.end, c.start)
 }
 
 // checkRestored returns an error if the store is ahead of c. An empty c allows everything.
 func (s *Store) checkRestored(c checkpoint) error {
+	hadNoTransaction := c.hasStart && !c.transactional
+	if hadNoTransaction && s.hasRecordsAfter(c) {
+		s.manager.config.Logger.Warn("store is ahead of offsets that were committed without a transaction, so "+
+			"results may stay wrong; reset the application if they must be exact",
+			"store", s.spec.Name, "changelog", s.Changelog())
+	}
 	if !s.isAheadOf(c) {
 		return nil
 	}

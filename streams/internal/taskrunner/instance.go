@@ -41,8 +41,8 @@ type Config struct {
 
 	// Workers and commits.
 	Workers         int
-	PreviousWorkers int // number of workers in the previous run
-	ExactlyOnce     bool
+	PreviousWorkers int  // number of workers in the previous run
+	ExactlyOnce     bool // without it, a failure can lose data if Plan.NeedsTransactions
 	CommitInterval  time.Duration
 	// MinCommitInterval, if not 0, lets a worker commit early, once it has processed all its input,
 	// but no more often than this.

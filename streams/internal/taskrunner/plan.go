@@ -21,6 +21,7 @@ package taskrunner
 
 import (
 	"regexp"
+	"slices"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/record"
@@ -50,6 +51,13 @@ const dynamicTopics = ""
 
 // Plan returns p. It gives access to a Plan that is embedded in another type.
 func (p *Plan) Plan() *Plan { return p }
+
+// NeedsTransactions reports whether a commit that succeeds in part could lose data. An operator with a
+// store relies on it to match the input offsets and what it has emitted; see docs/adr/0096. That also holds
+// for a store without a changelog, but not for a global store, which tasks only read.
+func (p *Plan) NeedsTransactions() bool {
+	return slices.ContainsFunc(p.Subs, func(s Subtopology) bool { return len(s.Stores) > 0 })
+}
 
 // Global is a topic that every instance reads completely into a store (ST-66).
 type Global struct {
