@@ -358,8 +358,7 @@ func (r *ranker[G, K, V]) write(rankKey string, row Opt[KeyValue[K, V]], ts mold
 // other rows have outdated scores too.
 func (r *ranker[G, K, V]) warnOfMissingRow(rankKey string) {
 	r.all.store.Warn("store "+r.ranking.name+" lacks the previous value of a row, so its top may stay wrong; "+
-		"reset the application if rank or a function before it has changed, or if the operator was added later; "+
-		"without exactly-once, a repeated update can also be the cause",
+		"reset the application if rank or a function before it has changed, or if the operator was added later",
 		fmt.Errorf("no entry has the key %.100q", rankKey))
 }
 

@@ -138,9 +138,6 @@ func aggregateSessions[K, V, A any](
 		}
 		a.retention = max(a.retention, a.mergeableFor)
 		a.register(task, n) // includes the cache in the task's commits
-		if !task.IsExactlyOnce() {
-			a.deferDeletions(task, n)
-		}
 		return func(r *Record[K, V]) {
 			if r.NullKey || (r.NullValue && !countNulls) {
 				a.dropped.Null(r.NullKey)
@@ -263,29 +260,6 @@ func (a *sessionAggregator[K, V, A]) process(r *Record[K, V]) error {
 	}
 	return nil
 }
-
-// deferDeletions makes a commit delete the old entries of sessions only when the brokers have the new ones.
-// A failure in between leaves one session nested in another, which repeats records instead of losing them.
-func (a *sessionAggregator[K, V, A]) deferDeletions(task *taskrunner.Task, n *node) {
-	a.defersDeletions = true
-	deletions := sessionDeletions[K, A]{a.spanCache}
-	task.RegisterCache(n.index, a.store, deletions)
-	task.SetSaveStage(deletions, taskrunner.SaveLast)
-}
-
-// sessionDeletions is the part of a commit that deletes the old entries.
-type sessionDeletions[K, A any] struct{ sessions *spanCache[K, A] }
-
-func (sessionDeletions[K, A]) Emit() {}
-
-func (d sessionDeletions[K, A]) Save() error {
-	for _, sp := range d.sessions.dirty {
-		d.sessions.deleteIfSuperseded(sp)
-	}
-	return nil
-}
-
-func (sessionDeletions[K, A]) Committed() {}
 
 // sessionLayout is the key suffix of session stores: the end, then the start (section 1.9 of
 // docs/internals/streams-contract.md). Unlike that of a window store, it has no sequence number.

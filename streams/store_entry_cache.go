@@ -37,8 +37,6 @@ type entryCache[K, V any] struct {
 	keySuffix []byte // appended to each store key if the cache belongs to a window
 	complete  bool   // the store has no entries besides the cached ones
 
-	defersDeletions bool // Save leaves them to saveDeletions
-
 	oldValues map[int32]Opt[V]     // last emitted value by slot; nil if old values are not needed
 	headers   updateHeaders[int32] // by slot
 
@@ -79,7 +77,7 @@ func (t Table[K, V]) openCache(task *taskrunner.Task) *entryCache[K, V] {
 }
 
 // openEntryCache returns the task's cache for store s, creating it on first use. owner is the node
-// that the store belongs to. The owners determine the order in which a commit handles the caches.
+// that the store belongs to. The owners determine the order in which the caches emit.
 func openEntryCache[K, V any](
 	task *taskrunner.Task, s *storeSpec, keys serde.Serde[K], values serde.Serde[V], owner *node,
 ) *entryCache[K, V] {
@@ -458,7 +456,7 @@ func (c *entryCache[K, V]) Save() error {
 			if c.order != nil {
 				c.order.raise(c.order.highestDeletion, entry.time)
 			}
-			if entry.stored && !c.defersDeletions { // a key that was never stored needs no tombstone
+			if entry.stored { // otherwise the changelog needs no tombstone
 				c.store.Delete(c.key, entry.time)
 			}
 			c.value = c.value[:0]
@@ -500,17 +498,6 @@ func (c *entryCache[K, V]) sortByKey(slots []int32) {
 	})
 	for i, p := range prefixed {
 		slots[i] = p.slot
-	}
-}
-
-// saveDeletions must follow Save if c.defersDeletions is set.
-func (c *entryCache[K, V]) saveDeletions() {
-	for _, slot := range c.dirty {
-		entry := &c.slots[slot]
-		if entry.stored && !entry.present {
-			c.setStoreKey(entry)
-			c.store.Delete(c.key, entry.time)
-		}
 	}
 }
 

@@ -33,13 +33,12 @@ type spanCache[K, V any] struct {
 	lastExpired     string            // last key popped from expiry, to skip duplicates
 
 	// What is sent downstream.
-	forward         func(Windowed[K], Change[V], moldau.Timestamp, []Header)
-	headers         updateHeaders[*span[K, V]]
-	defersDeletions bool // Save leaves them to sessionDeletions
-	emitOnCommit    bool // each commit emits the spans that have changed
-	emitFinal       bool // each span is emitted once, when it closes
-	sendOldValues   bool // a downstream operator needs old values
-	dropped         *taskrunner.DropCounters
+	forward       func(Windowed[K], Change[V], moldau.Timestamp, []Header)
+	headers       updateHeaders[*span[K, V]]
+	emitOnCommit  bool // each commit emits the spans that have changed
+	emitFinal     bool // each span is emitted once, when it closes
+	sendOldValues bool // a downstream operator needs old values
+	dropped       *taskrunner.DropCounters
 
 	// The cached keys. index and ring have the same keys, and ring[ks.ringIndex] is ks. Keys are
 	// evicted only after a commit, so a dirty span is always in memory.
@@ -453,8 +452,9 @@ func (s *spanCache[K, V]) Save() (err error) {
 		s.expiry.Save()
 	}
 	for _, sp := range s.dirty {
-		if !s.defersDeletions {
-			s.deleteIfSuperseded(sp)
+		if sp.stored.exists && sp.isSuperseded() {
+			s.key = s.layout.append(append(s.key[:0], sp.owner.rawKey...), sp.stored.start, sp.stored.end, sp.seq)
+			s.store.Delete(s.key, sp.time)
 		}
 		if sp.removed {
 			continue
@@ -480,13 +480,6 @@ func (s *spanCache[K, V]) Save() (err error) {
 		return segment < first
 	})
 	return nil
-}
-
-func (s *spanCache[K, V]) deleteIfSuperseded(sp *span[K, V]) {
-	if sp.stored.exists && sp.isSuperseded() {
-		s.key = s.layout.append(append(s.key[:0], sp.owner.rawKey...), sp.stored.start, sp.stored.end, sp.seq)
-		s.store.Delete(s.key, sp.time)
-	}
 }
 
 // Committed is the last step of a commit. The saved spans are now clean, and can be evicted.

@@ -18,7 +18,7 @@ type spanList[K, V any] struct {
 	buf  []*span[K, V]
 	// nested is set once a span lies within another, so that the ends are not in order. That
 	// happens in a SessionStore, to which a user's processor can write sessions with any
-	// bounds, and after a failed commit without a transaction.
+	// bounds, and after a partial commit of an earlier build.
 	nested bool
 }
 

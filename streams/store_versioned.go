@@ -215,7 +215,6 @@ func openVersionCache[K, V any](
 		// back.
 		c.history.closeTime.SetReaderLag(s.retention)
 		c.history.register(t, n)
-		t.SetSaveStage(c.history, taskrunner.SaveFirst) // it must have a version before that is replaced
 		return c
 	})
 }
@@ -286,7 +285,7 @@ func (c *versionCache[K, V]) updateHistory(
 	case row.present && ts < row.time: // it lasts until the latest version
 		end = row.time
 	case i > 0 && ks.list[i-1].end == ts:
-		// The history already leads up to it, as after a failed commit that has saved only the history.
+		// The history already leads up to it, as after a partial commit of an earlier build.
 	case row.present && row.time < ts: // it moves the latest version to the history
 		c.addSpan(ks, row.time, ts, Some(row.value))
 	}

@@ -80,7 +80,7 @@ func (t Timers[K]) Open(c AnyContext, f func(key K, at time.Time) error) *Timers
 		return f(key, at)
 	}
 	handle.expiry = openExpiryIndex(handle.deadlines.cache.store, "" /* from */)
-	handle.register(task, n)
+	task.RegisterCache(n.index, handle.expiry.store, timerIndexCommitter{&handle.expiry})
 	handle.alarm = task.NewAlarm(n.name, t.wallClock, handle.fireExpired)
 	handle.alarm.Last = handle.lastDeadline // App.RunToEnd fires the alarm up to that time
 	if !t.wallClock {
@@ -239,28 +239,13 @@ func prepareTimers[K, V any](handles []streamTimers, r *Record[K, V]) error {
 	return nil
 }
 
-// register makes a commit save new timers before the processor's other stores, and remove timers after
-// them. If it fails without a transaction, an entry that waits for a timer then still has one.
-func (t *TimersHandle[K]) register(task *taskrunner.Task, n *node) {
-	cache := t.deadlines.cache
-	cache.defersDeletions = true
-	task.SetSaveStage(cache, taskrunner.SaveFirst)
-	removals := &timerRemovals[K]{expiryIndex: &t.expiry, deadlines: cache}
-	task.RegisterCache(n.index, cache.store, removals)
-	task.SetSaveStage(removals, taskrunner.SaveLast)
-}
+// timerIndexCommitter enrolls the timers' expiry index in the task's commits.
+type timerIndexCommitter struct{ *expiryIndex }
 
-// timerRemovals commits the removal of timers from their store and its expiry index.
-type timerRemovals[K any] struct {
-	*expiryIndex
-	deadlines *entryCache[K, int64]
-}
+// Emit does nothing, because the index has no updates to forward at a commit.
+func (timerIndexCommitter) Emit() {}
 
-// Emit does nothing, because timers have no updates to forward at a commit.
-func (*timerRemovals[K]) Emit() {}
-
-func (r *timerRemovals[K]) Save() error {
-	r.deadlines.saveDeletions()
-	r.expiryIndex.Save()
+func (c timerIndexCommitter) Save() error {
+	c.expiryIndex.Save()
 	return nil
 }

@@ -48,13 +48,16 @@ func TestCrashLosesNothingAtLeastOnce(t *testing.T) {
 	}
 }
 
-// This shows that the check can fail, and why a store needs transactions.
+// This shows that the check can fail, and why a store needs transactions. Which cases lose data depends on
+// the order in which the partitions are written.
 func TestCrashLosesDataWithoutTransactions(t *testing.T) {
 	t.Parallel()
-	for _, c := range divergingReplays() {
-		if err := c.crashAtEachWrite(t, c.plan(t), false /* usesTransactions */); err == nil {
-			t.Errorf("%s: no crash changes the output", c.name)
-		}
+	losesData := func(c crashCase) bool { return c.crashAtEachWrite(t, c.plan(t), false /* usesTransactions */) != nil }
+	if !slices.ContainsFunc(divergingReplays(), losesData) {
+		t.Error("no replay that combines updates changes the output")
+	}
+	if !slices.ContainsFunc(replaysOnNewerState(), losesData) {
+		t.Error("no replay on newer state changes the output")
 	}
 }
 

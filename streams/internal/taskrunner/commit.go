@@ -1,7 +1,6 @@
 package taskrunner
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
@@ -51,9 +50,8 @@ import (
 // (KIP-447), so it cannot commit work for tasks that have moved.
 //
 // Without Config.ExactlyOnce the steps are the same but there is no transaction. Records that were
-// produced before a failure stay visible, and processing is at-least-once. A store may record that its
-// operator has emitted something, which it then never emits again. Step 1 therefore writes the output
-// first and then the changelogs, downstream first, and waits for the brokers in between.
+// produced before a failure stay visible, and processing is at-least-once. That loses nothing only if
+// there are no stores; see Plan.NeedsTransactions.
 func (w *Worker) commit() error {
 	// Note in the offset metadata which input topics have an offset for every partition, so that a
 	// later run can tell if offsets were deleted.
@@ -152,6 +150,7 @@ func (w *Worker) needsCommit() (needed bool) {
 }
 
 // flushCaches emits the buffered updates of all store caches and then writes their dirty entries.
+// Stores are written in the order of their keys in the engine, so that the batch needs no sorting.
 func (w *Worker) flushCaches() error {
 	// The pacer lowers the number of records per commit if emitting takes too long.
 	err := w.pacer.paceEmit(func() (total time.Duration, err error) {
@@ -172,36 +171,15 @@ func (w *Worker) flushCaches() error {
 		for _, t := range w.tasks {
 			w.caches = append(w.caches, t.caches...)
 		}
-		slices.SortFunc(w.caches, w.compareSaveOrder)
+		slices.SortFunc(w.caches, func(a, b registeredCache) int { return a.store.Compare(b.store) })
 	}
-	for n, cache := range w.caches {
-		startsStage := n == 0 || compareStages(w.caches[n-1], cache) != 0
-		if startsStage && !w.instance.config.ExactlyOnce {
-			w.activity.enter(nil)
-			if err := w.flush(); err != nil {
-				return err
-			}
-		}
+	for _, cache := range w.caches {
 		w.activity.enter(cache.task)
 		if err := Try(cache.Save); err != nil {
 			return &storeCommitError{cache.task, cache.store.Spec().Name, err}
 		}
 	}
 	return nil
-}
-
-// compareSaveOrder puts the stores in the order of their keys in the engine, so that the batch needs no
-// sorting. Without a transaction, downstream stores must come first.
-func (w *Worker) compareSaveOrder(a, b registeredCache) int {
-	if w.instance.config.ExactlyOnce {
-		return cmp.Or(a.store.Compare(b.store), compareStages(a, b))
-	}
-	return cmp.Or(compareStages(a, b), a.store.Compare(b.store))
-}
-
-// compareStages puts downstream operators first, and orders the caches of each by their SaveStage.
-func compareStages(a, b registeredCache) int {
-	return cmp.Or(cmp.Compare(b.order, a.order), cmp.Compare(a.stage, b.stage))
 }
 
 // committingMember returns the group member on whose behalf offsets are committed. It uses the

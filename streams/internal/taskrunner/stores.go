@@ -1,8 +1,6 @@
 package taskrunner
 
 import (
-	"slices"
-
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/store"
 )
@@ -19,25 +17,6 @@ type StoreCache interface {
 	Save() error
 	// Committed is called once the saved entries are committed.
 	Committed()
-}
-
-// SaveStage orders the caches of one operator. Without a transaction, the brokers have the changelog
-// records of a stage before those of the next one are written. The default is between the two below.
-type SaveStage int
-
-// The stages besides the default.
-const (
-	SaveFirst SaveStage = -1
-	SaveLast  SaveStage = 1
-)
-
-// IsExactlyOnce reports whether commits are transactions.
-func (t *Task) IsExactlyOnce() bool { return t.worker.instance.config.ExactlyOnce }
-
-// SetSaveStage sets the stage of a cache that has just been registered.
-func (t *Task) SetSaveStage(cache StoreCache, stage SaveStage) {
-	at := slices.IndexFunc(t.caches, func(c registeredCache) bool { return c.StoreCache == cache })
-	t.caches[at].stage = stage
 }
 
 func (i *Instance) newStoreManager() *store.Manager {

@@ -150,7 +150,6 @@ type registeredCache struct {
 	store *Store
 	task  *Task
 	order int
-	stage SaveStage
 }
 
 // RegisterCache registers the single cache of store s. An upstream cache must have a lower order

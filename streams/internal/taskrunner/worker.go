@@ -38,7 +38,7 @@ type Worker struct {
 	producer      *producer.Producer
 	producerReady bool              // the producer has an ID
 	pending       store.Pending     // what the stores have written since the last commit
-	caches        []registeredCache // of all tasks, sorted by compareSaveOrder; nil if outdated
+	caches        []registeredCache // of all tasks, sorted so that writes are in key order; nil if outdated
 
 	// logStarts has the result of Instance.PollLogStarts until the worker takes it.
 	logStarts atomic.Pointer[logStarts]
