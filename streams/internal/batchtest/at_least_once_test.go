@@ -1,13 +1,17 @@
 package batchtest
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau/internal/testkit/poll"
 	"github.com/moldau/moldau/moldautest"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/internal/logtest"
@@ -69,27 +73,50 @@ func TestUpgradeAfterAPartialCommit(t *testing.T) {
 	rows := updates.ToTable(streams.Versioned(time.Hour), streams.Materialized("rows"))
 	timeOfRow := func(_, row int64) string { return fmt.Sprint(timeOf(row)) }
 	streams.JoinTable(streams.Source(b, "other", serde.String, serde.Int64), rows, timeOfRow).To("out")
-	r := newTextRun(t, 1)
+	plan := build(t, b).Plan()
 	config := textConfig()
 	config.ExactlyOnce = false
 	config.IdleTimeout = 0
-	r.start(1, build(t, b).Plan(), config)
+	r := newTextRun(t, 1)
+	r.start(1, plan, config)
 	r.sendEach("in", rowOfA(10))
 	r.sendBatches("in", 2, rowOfA(20), rowOfA(30))
-	r.failCommitAt("app-rows-changelog")
-	r.instances[0].config.ExactlyOnce = true
+	i := r.instances[0]
+	i.rejects = func(topic string) bool { return topic == "app-rows-changelog" }
+	i.crashAfterWrites(1)
+	i.rejects = nil
+	i.config.ExactlyOnce = true
 	r.expectWarningAtRestart("committed without a transaction")
 	r.sendEach("other", rowOfA(15), rowOfA(25), rowOfA(35))
 	r.expectValues("10", "20", "30")
 }
 
-// failCommitAt runs the first instance until it fails to write the topic.
-func (r textRun) failCommitAt(failingTopic string) {
-	r.t.Helper()
-	i := r.instances[0]
-	i.rejects = func(topic string) bool { return topic == failingTopic }
-	if err := i.runner.RunUntilIdle(i.now()); !strings.Contains(fmt.Sprint(err), failingTopic) {
-		r.t.Fatalf("the error is %v, want one for topic %s", err, failingTopic)
+// The ACLs of an application that has run without transactions may not allow them.
+func TestUpgradeWithoutPermissionForTransactions(t *testing.T) {
+	t.Parallel()
+	c := moldautest.Start(t, moldautest.Topics(1, "in", "out"), moldautest.Config(
+		"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+		"allow.everyone.if.no.acl.found=true"))
+	admin := kadm.NewClient(c.Client(t))
+	acls := kadm.NewACLs().TransactionalIDs("*").ResourcePatternType(kadm.ACLPatternLiteral)
+	if _, err := admin.CreateACLs(t.Context(), acls.Deny("User:ANONYMOUS").Operations(kadm.OpAll)); err != nil {
+		t.Fatal(err)
 	}
-	i.rejects = nil
+	poll.Until(t, "the ACLs apply", func() bool {
+		found := admin.FindTxnCoordinators(t.Context(), application)
+		return errors.Is(found.Error(), kerr.TransactionalIDAuthorizationFailed)
+	})
+	app, err := streams.New(copiedCount(t), streams.Config{
+		ApplicationID: application,
+		Brokers:       c.Addrs(),
+		Guarantee:     streams.AtLeastOnce,
+		Logger:        logtest.To(new(sharedLog).add),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = app.CatchUp(t.Context())
+	if !strings.Contains(fmt.Sprint(err), "TRANSACTIONAL_ID_AUTHORIZATION_FAILED") {
+		t.Errorf("the error is %v", err)
+	}
 }

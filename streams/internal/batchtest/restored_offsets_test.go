@@ -194,34 +194,21 @@ func (r textRun) restartWithGuarantee(exactlyOnce bool) {
 	r.expectRestart()
 }
 
-// Each case names the guarantees after the backup and after the restore.
-func TestOffsetsAreRestoredWithAtLeastOnce(t *testing.T) {
-	for name, exactlyOnce := range map[string][2]bool{
-		"always":        {false, false},
-		"until restore": {false, true},
-		"until backup":  {true, true},
-		"again":         {true, false},
-	} {
-		t.Run(name, func(t *testing.T) {
-			forEachGrouping(t, func(t *testing.T, plan *taskrunner.Plan) {
-				r := newTextRun(t, 2)
-				r.start(1, plan, textConfig())
-				r.restartWithGuarantee(false)
-				r.putInEachPartition()
-				r.settle()
-				restore := r.saveOffsets()
-				r.putInEachPartition()
-				r.restartWithGuarantee(exactlyOnce[0])
-				restore(isOfInput)
-				r.instances[0].config.ExactlyOnce = exactlyOnce[1]
-				if exactlyOnce[0] {
-					r.expectRefusalUntilAccepted()
-				} else { // the brokers may have lost the commits
-					r.expectWarningAtRestart(mayBeRestored)
-				}
-			})
-		})
-	}
+// An earlier version has run without transactions until the backup.
+func TestOffsetsWithoutATransactionAreRestored(t *testing.T) {
+	forEachGrouping(t, func(t *testing.T, plan *taskrunner.Plan) {
+		r := newTextRun(t, 2)
+		r.createTopic(offsetCopiesTopic, 1) // as that version did for any store
+		r.start(1, plan, textConfig())
+		r.restartWithGuarantee(false)
+		r.putInEachPartition()
+		r.settle()
+		restore := r.saveOffsets()
+		r.putInEachPartition()
+		r.restartWithGuarantee(true)
+		restore(isOfInput)
+		r.expectRefusalUntilAccepted()
+	})
 }
 
 func TestOneRunWithAtLeastOnceIsUndone(t *testing.T) {
@@ -324,21 +311,6 @@ func TestSeekUnderAnEarlierVersionIsNoRestore(t *testing.T) {
 		r.seekUnderAnEarlierVersion()
 		r.expectWarningAtRestart(mayBeRestored)
 	})
-}
-
-func TestFirstStartWithAtLeastOnceAfterARestore(t *testing.T) {
-	t.Parallel()
-	b := streams.NewBuilder()
-	byKey(textSource(b, "in")).Count()
-	r := newTextRun(t, 2)
-	r.start(1, build(t, b).Plan(), textConfig())
-	r.settle()
-	restore := r.saveOffsets()
-	r.putInEachPartition()
-	r.settle()
-	restore(anyPartition)
-	r.instances[0].config.ExactlyOnce = false
-	r.expectWarningAtRestart(mayBeRestored)
 }
 
 func TestOffsetCopiesAreDeleted(t *testing.T) {

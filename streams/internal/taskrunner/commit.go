@@ -65,7 +65,7 @@ func (w *Worker) commit() error {
 	if err := w.flushCaches(); err != nil {
 		return err
 	}
-	w.beginOffsetCopies() // a topic repeats the offsets, to reveal that a tool has restored older ones
+	w.writeOffsetCopies() // a topic repeats the offsets, to reveal that a tool has restored older ones
 	if err := w.flush(); err != nil {
 		return err
 	}
@@ -130,7 +130,6 @@ func (w *Worker) commit() error {
 		t.commitNeeded = false
 		t.onCommitted() // resets the counters of uncommitted work
 	}
-	w.finishOffsetCopies()
 	// A worker that has processed all input commits before the interval ends. The duration of this
 	// commit decides how soon it may do so.
 	w.early.observe(begun, w.instance.now(), &w.instance.config)

@@ -240,7 +240,6 @@ func (i *Instance) Run(ctx context.Context) error {
 	loops.Go(func() { fail(i.fetcher.run(ctx)) })        // ends with ctx
 	loops.Go(func() { fail(i.group.Run(workCtx)) })      // ends after the workers
 	loops.Go(func() { fail(i.topicWatch.run(workCtx)) }) // ends after the workers
-	loops.Go(func() { i.runCopiesWriter(workCtx) })      // ends after the workers
 	loops.Go(func() { i.watchLogStarts(ctx) })           // ends with ctx
 	loops.Go(func() {                                    // ends with ctx, or with a bounded run
 		fail(i.poller.run(ctx))

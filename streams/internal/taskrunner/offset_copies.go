@@ -3,21 +3,21 @@ package taskrunner
 import (
 	"cmp"
 	"encoding/binary"
+	"errors"
 	"sync"
 	"sync/atomic"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/proto/offsetmeta"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/streamstopic"
+	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
 // If a tool restores older offsets together with their metadata, each of them looks as if a task had
-// committed it. A changelog reveals that only for its own task, and only with transactions. Tasks that
-// feed state therefore also write their offsets to a compacted topic. A copy is part of the transaction
-// of its offset, or is written after the commit if there is none. So it is ahead of the group's offset
-// only if a commit was undone; see restored_offsets.go and docs/adr/0086.
+// committed it. A changelog reveals that only for its own task. Tasks that feed state therefore also
+// write their offsets to a compacted topic. A copy is part of the transaction of its offset. So it is
+// ahead of the group's offset only if a commit was undone; see restored_offsets.go and docs/adr/0086.
 
 // copyGenerationEntry names the entry of a checkpoint that has offsetCopy.generation. It is named like
 // that of a store, which proves to `moldau streams reset` that the topic is the application's.
@@ -37,7 +37,7 @@ type offsetCopy struct {
 	position   readPosition
 	topicID    moldau.Timestamp // from hashTopicID
 
-	isTransactional bool
+	isTransactional bool          // earlier versions wrote copies without transactions too
 	initialEnd      moldau.Offset // as in the checkpoint
 }
 
@@ -123,14 +123,11 @@ type offsetCopies struct {
 	lastRead  sync.Map      // the offsetCopy of each key, as of that check
 
 	hasFailed atomic.Bool // the last write has failed; transactions then omit the copies until a restart
-	queued    sync.Map    // without transactions, the *record.Record of each key that is not yet written
-	wake      env.Signal  // a copy was queued
 }
 
 func (c *offsetCopies) init(application string) {
 	c.partition = moldau.TopicPartition{Topic: ChangelogName(application, streamstopic.OffsetCopiesStore)}
 	c.checking = make(chan struct{}, 1)
-	c.wake = env.NewSignal()
 }
 
 // find returns the zero value if the last check has read no copy of an input's offset.
@@ -174,7 +171,7 @@ func (t *Task) openOffsetCopy(in *inputPartition, checkpoint entries) {
 		position:   in.readPosition(),
 		isWritten:  last.generation == generation && last.position == in.readPosition(),
 	}
-	if t.worker.instance.config.ExactlyOnce && !last.isTransactional { // a transaction proves more
+	if !last.isTransactional { // a transaction proves more
 		in.copied.isWritten = false
 	}
 	t.commitNeeded = t.commitNeeded || !in.copied.isWritten
@@ -185,8 +182,8 @@ func (w *Worker) generationAfter(earlier moldau.Timestamp) moldau.Timestamp {
 	return max(earlier+1, w.now)
 }
 
-// beginOffsetCopies notes the offsets of the next commit. With transactions, it adds their copies to it.
-func (w *Worker) beginOffsetCopies() {
+// writeOffsetCopies adds the copies of the offsets to the next commit.
+func (w *Worker) writeOffsetCopies() {
 	for _, t := range w.tasks {
 		for _, in := range t.inputs {
 			c := &in.copied
@@ -203,27 +200,11 @@ func (w *Worker) beginOffsetCopies() {
 		}
 	}
 	copies := &w.instance.offsetCopies
-	if !w.instance.config.ExactlyOnce || copies.hasFailed.Load() {
+	if copies.hasFailed.Load() {
 		return
 	}
 	for _, r := range w.takeOffsetCopies() {
 		w.producer.Buffer(copies.partition).Add(r)
-	}
-}
-
-// finishOffsetCopies queues the copies after a commit without a transaction. If a crash keeps them from
-// being written, undoing the commit has the same effect as a crash before it.
-func (w *Worker) finishOffsetCopies() {
-	i := w.instance
-	if i.config.ExactlyOnce {
-		return
-	}
-	for _, r := range w.takeOffsetCopies() {
-		i.offsetCopies.queued.Store(string(r.Key), r)
-		i.offsetCopies.wake.Notify()
-	}
-	if i.manual { // there is no writer goroutine
-		i.flushOffsetCopies(w.ctx, optionalRequestTimeout)
 	}
 }
 
@@ -257,4 +238,22 @@ func (w *Worker) takeOffsetCopies() (records []*record.Record) {
 func (c offsetCopy) isAheadOf(generation moldau.Timestamp, offset moldau.Offset) bool {
 	order := cmp.Or(cmp.Compare(c.generation, generation), cmp.Compare(c.position.offset, offset))
 	return order > 0 && c.position.offset != offset
+}
+
+// noteCopiesFailure logs the first failure to write copies.
+func (i *Instance) noteCopiesFailure(err error) {
+	hadFailed := i.offsetCopies.hasFailed.Swap(true)
+	if !hadFailed {
+		i.log("cannot write copies of the offsets, so restored offsets may go unnoticed", err,
+			"topic", i.offsetCopies.partition.Topic)
+	}
+}
+
+// hasCaused reports whether a transaction has failed because the topic rejects writes or was deleted.
+func (c *offsetCopies) hasCaused(err error) bool {
+	if deleted, ok := errors.AsType[deletedTopicError](err); ok {
+		return deleted.topic == c.partition.Topic
+	}
+	rejected, ok := errors.AsType[cluster.BrokerError](err)
+	return ok && rejected.Topic == c.partition.Topic
 }

@@ -67,7 +67,7 @@ func (p *Plan) hasChangelog() bool { return slices.Contains(p.feedsState(), true
 func (i *Instance) needsOffsetCopies() bool {
 	for n, feedsState := range i.plan.feedsState() {
 		readsRepartitionTopic := slices.ContainsFunc(i.plan.Subs[n].Sources, func(s Source) bool { return s.Internal })
-		if feedsState && (readsRepartitionTopic || !i.config.ExactlyOnce) {
+		if feedsState && readsRepartitionTopic {
 			return true
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
@@ -51,10 +50,6 @@ func (w *Worker) narrowSearch(cause *storeCommitError) error {
 	// No record was processed, or the records have all committed while the timers were off.
 	case t.uncommitted.records == 0, t.uncommitted.wallClockFired && allCandidatesCommitted:
 		return fmt.Errorf("%w (caused by a wall-clock timer, not by a record; fix the timer's callback)", cause)
-	case cluster.CodeOf(cause) != errcode.None && !w.instance.config.ExactlyOnce:
-		// A broker has rejected a changelog record. Without a transaction, the other changelog
-		// records stay, so reprocessing would apply their updates twice.
-		return cause
 	case t.uncommitted.records == 1 && prev != nil && prev.commitSize == 1: // it has failed alone
 		next.record = recordPosition(t.lastInput)
 	case prev == nil || allCandidatesCommitted:

@@ -13,6 +13,9 @@ import (
 	"github.com/moldau/moldau/streams/internal/store"
 )
 
+// copiesRequestTimeout is how long the leader of the copies may fail before that causes a warning.
+const copiesRequestTimeout = 5 * time.Second
+
 // copiesReadTimeout limits how long the read of the copies delays the first tasks.
 const copiesReadTimeout = 15 * time.Second
 
