@@ -126,5 +126,5 @@ var ErrUnknownEncoding = errors.New("the encoding of the topic's keys is unknown
 
 // ErrSkip marks a record that the application has chosen not to read. If Decode wraps it for a record
 // of an input topic, the library skips the record and counts it as dropped, without calling
-// Config.OnFailure.
+// Config.OnFailure. Its timestamp still moves the watermark, unless the source has a timestamp extractor.
 var ErrSkip = errors.New("record skipped")

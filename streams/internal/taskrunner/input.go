@@ -1,6 +1,7 @@
 package taskrunner
 
 import (
+	"errors"
 	"fmt"
 
 	"github.com/moldau/moldau"
@@ -144,17 +145,40 @@ func (t *Task) loadNext(in *Input) error {
 			t.In = nil // timers that fire before the record is processed must not see it
 			return nil
 		}
-		if err := t.handleFailure(in); err != nil {
+		if err := t.skipUndecoded(in); err != nil {
 			return err
 		}
-		in.advance() // skip the failed record
-		// A skipped record moves no watermark, so it must not keep the partition from becoming
-		// idle.
-		in.clock.markEmpty(t.worker.now)
 		if t.uncommitted.poisonHandled { // such a skip must be committed before the next record
 			return nil
 		}
 	}
+	return nil
+}
+
+// skipUndecoded moves past a record for which decodeOrFail has failed, if the failure handler allows that.
+//
+// A record that its serde has chosen to skip moves the watermark, as one that a filter drops does. That is
+// not possible with a timestamp extractor, which needs the decoded record.
+func (t *Task) skipUndecoded(in *Input) error {
+	decided, isDecided := errors.AsType[*decidedError](t.failure.err)
+	isUnwanted := isDecided && isSkippedBySerde(decided.failure)
+	if err := t.handleFailure(in); err != nil {
+		return err
+	}
+	in.Time = in.raw.Timestamp
+	in.ownTime = in.Time
+	hasEventTime := isUnwanted && !in.source.Internal && !in.source.Flow.ExtractsTimestamps
+	if hasEventTime && t.checkTimestamp(in) == nil {
+		t.confirmTime(in)
+		t.advanceSource(in)
+		if in.sorter != nil {
+			in.sorter.updateLastTime()
+		}
+	} else {
+		// The record moves no watermark, so it must not keep the partition from becoming idle.
+		in.clock.markEmpty(t.worker.now)
+	}
+	in.advance()
 	return nil
 }
 

@@ -182,14 +182,19 @@ func (s *sorter) bufferRecord() {
 	}
 	size := s.buffer.add(&in.raw, in.Time)
 	s.chunkBytes += size
-	s.lastTime = maxTimestamp
-	if in.movesTime() {
-		s.lastTime = saturate.Add(in.ownTime, s.Grace)
-	}
+	s.updateLastTime()
 	t.advanceSource(in)
 	t.lastInput = in
 	t.bufferedInRound++
 	in.advance()
+}
+
+// updateLastTime sets s.lastTime for the current record of the reader.
+func (s *sorter) updateLastTime() {
+	s.lastTime = maxTimestamp
+	if s.reader.movesTime() {
+		s.lastTime = saturate.Add(s.reader.ownTime, s.Grace)
+	}
 }
 
 // advanceReleaseTime follows the last poll.
