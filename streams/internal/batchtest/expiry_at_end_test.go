@@ -32,3 +32,30 @@ func TestRunToEndDeletesExpiredRowsBehindADelay(t *testing.T) {
 		})
 	}
 }
+
+// The newest record is not the last of its partition. Row c would expire only by the outlier.
+func TestRunToEndDeletesExpiredRowsOfSortedInput(t *testing.T) {
+	t.Parallel()
+	for name, before := range map[string]func(textRun){
+		"one run":        func(textRun) {},
+		"after Run":      textRun.settle,
+		"after catch-up": func(r textRun) { r.runBounded(true /* keepOpen */) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newTextRun(t, 2)
+			b := streams.NewBuilder()
+			b.SortInputs(20 * time.Minute)
+			_, expired := expiringRows(textSource(b, "in"))
+			expired.Filter(func(key, _ string) bool { return key != "b" }).To("out")
+			r.start(1, build(t, b).Plan(), textConfig())
+			r.put("in", 0, minute(110), "a")
+			r.put("in", 0, minute(111), "c")
+			for _, m := range []int{500, 130, 140, 135} {
+				r.put("in", 1, minute(m), "b")
+			}
+			before(r)
+			r.runBounded(false /* keepOpen */)
+			r.expectKeys("a")
+		})
+	}
+}

@@ -95,6 +95,11 @@ func (w *Worker) commit() error {
 		if err := t.updateCheckpoint(); err != nil {
 			return err
 		}
+		for _, s := range t.sorters {
+			if err := s.endWithNewestRecord(); err != nil {
+				return err
+			}
+		}
 		// Commit every input, even if its position is unchanged: the offset commit is how the group
 		// coordinator fences a member that was removed.
 		for _, in := range t.inputs {

@@ -104,6 +104,26 @@ func (b *sortBuffer) oldest() moldau.Timestamp {
 	return oldest
 }
 
+// newestUpTo returns the highest time of a record that is not after last, or NoTimestamp.
+func (b *sortBuffer) newestUpTo(last moldau.Timestamp) (moldau.Timestamp, error) {
+	newest := moldau.NoTimestamp
+	for _, row := range b.added {
+		if row.key.time() <= last {
+			newest = max(newest, row.key.time())
+		}
+	}
+	takeFirst := func(key, _ []byte, _ moldau.Timestamp) (bool, error) {
+		if len(key) != len(sortKey{}) {
+			return false, b.store.DecodeError(errInvalidSortRow)
+		}
+		newest = max(newest, sortKey(key).time())
+		return false, nil
+	}
+	end := newSortKey(last+1, 0 /* offset */)
+	err := b.store.EachInDirection(nil /* low */, end[:], true /* backward */, takeFirst)
+	return newest, err
+}
+
 // isEmpty reports whether the buffer is known to have no record.
 func (b *sortBuffer) isEmpty() bool {
 	hasCommittedRows := b.isTaken || len(b.loaded) > 0 || !b.isExhausted

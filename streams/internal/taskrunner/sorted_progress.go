@@ -1,7 +1,10 @@
 package taskrunner
 
 import (
+	"fmt"
+
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
 // This file has what tasks know about the sorted partitions of others; see sorted_input.go.
@@ -123,6 +126,26 @@ func (o committedOffset) bufferedTime() moldau.Timestamp {
 		return maxTimestamp
 	}
 	return o.progress.head
+}
+
+// endWithNewestRecord must run before a commit. At the end of App.RunToEnd, it makes the newest record of
+// the partition count as its last, as it would in ordered input. A record that is more than the grace
+// period ahead of the last one remains an outlier.
+func (s *sorter) endWithNewestRecord() error {
+	p := s.reader.inputPartition
+	isEnding := p.clock.config.runsToEnd() && p.run.number != 0 && p.run.stage == reading && p.isAtEnd()
+	ordinary := p.clock.findProducer(ordinaryProducers)
+	if !isEnding || ordinary == nil {
+		return nil
+	}
+	// lastTime keeps repeated calls from adding up grace periods.
+	limit := min(saturate.Add(ordinary.last, s.Grace), s.lastTime, s.task.Present())
+	newest, err := s.buffer.newestUpTo(limit)
+	if err != nil {
+		return fmt.Errorf("task %v: %w", s.task.ID, err)
+	}
+	ordinary.last = max(ordinary.last, newest)
+	return nil
 }
 
 // isDrained reports whether the partition has delivered all records that are due in the bounded run.
