@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math"
+	"reflect"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
@@ -28,7 +29,8 @@ type Score interface {
 // change rank, or a function that computes t and whose result is not Materialized. Otherwise outdated
 // rows stay in the top. The operator logs a warning when it misses a row's previous value.
 //
-// G needs a default serde. The result needs one from WithValueSerde or Builder.UseJSON.
+// G needs a default serde. The result needs one from WithValueSerde or Builder.UseJSON. It needs
+// WithValueSerde if K or V is an interface whose serde is not JSON, because JSON loses dynamic types.
 func TopN[K, V any, G comparable, S Score](
 	t Table[K, V], n int, rank func(K, V) (G, S), opts ...TopNOption,
 ) Table[G, []KeyValue[K, V]] {
@@ -156,6 +158,7 @@ func newTopN[G, K, V, L any, S Score](
 	node := b.addNode(processorNode, "KTABLE-TOPN-", o)
 	spec := &storeSpec{name: name, changelog: !o.loggingDisabled, timestamped: true}
 	top.result = newTable[G, []KeyValue[K, V]](b, node, groups, nil /* values */, spec)
+	top.rejectLossyDefaultSerde(name)
 	top.result.materialize()
 	node.learnsExpiryFromTombstones = true // if the ranked table has a time to live
 	node.regroupsRows = true
@@ -165,6 +168,30 @@ func newTopN[G, K, V, L any, S Score](
 		return failOnError(task, node, top.open(task, o).process)
 	})
 	return top
+}
+
+// rejectLossyDefaultSerde makes Build fail if the stored top would lose dynamic types that the serdes of
+// its rows keep, unless the user has chosen its serde.
+func (t *topN[G, K, V]) rejectLossyDefaultSerde(store string) {
+	defaultsToJSON := *t.result.values != nil
+	needsTypes := keepsDynamicTypes(t.rows.keys) || keepsDynamicTypes(t.rows.values)
+	if !defaultsToJSON || !needsTypes {
+		return
+	}
+	*t.result.values = nil
+	b := t.result.b
+	b.deferUntilBuild(func() {
+		if *t.result.values == nil {
+			b.addError("JSON would lose the dynamic types of the rows in store %s: rank a table whose keys and "+
+				"values are not interfaces, or call WithValueSerde on the top", store)
+		}
+	})
+}
+
+// keepsDynamicTypes reports whether T is an interface whose serde is not JSON, such as a registry.Union.
+func keepsDynamicTypes[T any](s serde.Serde[T]) bool {
+	_, isJSON := s.(typeChecker)
+	return reflect.TypeFor[T]().Kind() == reflect.Interface && !isJSON
 }
 
 // hideExpiredRows makes lookups read the top from the ranking, whose entries have the timestamps of the
