@@ -177,6 +177,15 @@ func TestMisplacedKeyBehindBuffer(t *testing.T) {
 		"table": func(_ *streams.Builder, in, other textStream) textStream {
 			return streams.JoinTable(other, in.SortByTime(grace).ToTable(versioned), concat, grace)
 		},
+		"suppression": func(_ *streams.Builder, in, other textStream) textStream {
+			return streams.JoinTable(in.ToTable().Suppress(time.Minute).ToStream(), other.ToTable(), concat)
+		},
+		"cache": func(_ *streams.Builder, in, other textStream) textStream {
+			return streams.JoinTable(in.GroupByKey().Reduce(concat).ToStream(), other.ToTable(), concat)
+		},
+		"grace": func(_ *streams.Builder, in, other textStream) textStream {
+			return streams.JoinTable(in, other.ToTable(versioned), concat, grace)
+		},
 		"merge": func(_ *streams.Builder, in, other textStream) textStream {
 			mapped := streams.MapValues(in.Merge(other).SortByTime(grace), strings.ToUpper)
 			return mapped.GroupByKey().Reduce(concat).ToStream()
