@@ -42,7 +42,7 @@ func topology(disorder time.Duration) (*streams.Topology, error) {
 		return nil, err
 	}
 	b := streams.NewBuilder().UseJSON()
-	if disorder > 0 {
+	if disorder != 0 {
 		b.SortInputs(disorder)
 	}
 	flights := streams.Source(b, "flights", serde.String, serde.JSON[flight]()).
