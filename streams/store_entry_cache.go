@@ -475,7 +475,7 @@ func (c *entryCache[K, V]) Save() error {
 
 // setStoreKey sets c.key to the key that entry has in the store.
 func (c *entryCache[K, V]) setStoreKey(entry *cacheEntry[K, V]) {
-	c.key = entry.keyPrefix.AppendKey(c.key[:0], entry.rawKey)
+	c.key = append(c.key[:0], entry.rawKey...)
 	c.key = append(c.key, c.keySuffix...)
 }
 

@@ -43,16 +43,13 @@ func NewBuilder(base moldau.Offset) *Builder {
 
 // Add appends r to the batch and does not retain it. r.Offset is ignored, because records are
 // numbered consecutively from BaseOffset.
-func (b *Builder) Add(r Record) { b.AddFrom(&r) }
-
-// AddFrom is like Add, but saves a caller that has a pointer the copy of the struct.
-func (b *Builder) AddFrom(r *Record) {
+func (b *Builder) Add(r Record) {
 	if b.count == 0 {
 		b.baseTimestamp, b.maxTimestamp = r.Timestamp, r.Timestamp
 	}
 	b.maxTimestamp = max(b.maxTimestamp, r.Timestamp)
 	timestampDelta := int64(r.Timestamp - b.baseTimestamp)
-	records := appendVarint(b.records, int64(bodyLen(r, timestampDelta, b.count)))
+	records := appendVarint(b.records, int64(bodyLen(&r, timestampDelta, b.count)))
 	records = append(records, 0) // attributes
 	records = appendVarint(records, timestampDelta)
 	records = appendVarint(records, int64(b.count))

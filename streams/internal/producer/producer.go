@@ -194,7 +194,7 @@ func (p *Producer) Buffer(to moldau.TopicPartition) *Buffer {
 func (b *Buffer) Add(r *record.Record) {
 	b.makeRoom(r)
 	b.writer = nil
-	b.builder.AddFrom(r)
+	b.builder.Add(*r)
 }
 
 // ExtendRun adds r if it would follow a record of the same writer in the same batch, and reports
@@ -204,7 +204,7 @@ func (b *Buffer) ExtendRun(writer any, r *record.Record) bool {
 	if b.writer != writer || b.builder.Count() == 0 {
 		return false
 	}
-	b.builder.AddFrom(r)
+	b.builder.Add(*r)
 	return true
 }
 
@@ -213,7 +213,7 @@ func (b *Buffer) ExtendRun(writer any, r *record.Record) bool {
 func (b *Buffer) StartRun(writer any, r *record.Record) {
 	b.makeRoom(r)
 	b.writer = writer
-	b.builder.AddFrom(r)
+	b.builder.Add(*r)
 }
 
 // End returns the offset after the last acknowledged record. The producer must be flushed.

@@ -74,14 +74,3 @@ func TestKeysWithEqualHashes(t *testing.T) {
 		}
 	}
 }
-
-func TestPrefixRestoresItsKey(t *testing.T) {
-	const longest = "\x00bcdefg\x00\xffjklmno\x00qrs"
-	for length := range len(longest) + 1 {
-		key := longest[:length]
-		got := PrefixOf(key).AppendKey([]byte("before"), key)
-		if string(got) != "before"+key {
-			t.Errorf("appending %q gave %q", key, got)
-		}
-	}
-}

@@ -26,12 +26,3 @@ func (p Prefix) Compare(other Prefix) int {
 	}
 	return cmp.Compare(p.low, other.low)
 }
-
-// AppendKey appends key, whose prefix is p, to dst. It reads only the bytes of key that p lacks.
-func (p Prefix) AppendKey(dst []byte, key string) []byte {
-	known := min(len(key), PrefixBytes)
-	end := len(dst) + known
-	dst = binary.BigEndian.AppendUint64(dst, p.high)
-	dst = binary.BigEndian.AppendUint64(dst, p.low)
-	return append(dst[:end], key[known:]...)
-}
