@@ -52,9 +52,7 @@ func (g *flowGraph) addCausesStores(sub *taskrunner.Subtopology, nodes []*node) 
 		sub.Stores = append(sub.Stores, taskrunner.StoreSpec{Name: name, Changelog: true, Auxiliary: true})
 		sub.AuxiliaryInputs[name] = inputs
 		nearest := stateful[0]
-		if !slices.Contains(nearest.causesStores, name) { // Build may be called again
-			nearest.causesStores = append(nearest.causesStores, name)
-		}
+		nearest.showAddedStore(name)
 	}
 }
 

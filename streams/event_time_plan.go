@@ -294,7 +294,7 @@ func (g *flowGraph) observesEachUpdate(n, table *node) bool {
 		return true
 	case n.emitsEarly: // a cached update may include records from after an early result was due
 		return true
-	case n.suppressesWindows() && len(g.lookupsInStoreOf(n)) > 0: // a lookup reads the buffered updates that are due
+	case n.isBufferLookedUp: // a lookup reads the buffered updates that are due
 		return true
 	case n.isUserProcessor:
 		return len(n.joinedWith) > 0 || hasTimers(n)
@@ -336,6 +336,9 @@ func (g *flowGraph) describeTime(sub *taskrunner.Subtopology, nodes []*node) {
 		op.DelaysExpiry = n.holdsRecords() && slices.ContainsFunc(g.downstream(n), (*node).usesExpiringStore)
 		op.Watermark = g.watermarkInputs(g.nodesAwaitedByClock(n))
 		op.Lookups = g.independentLookups(n)
+		if n.isSuppression && !n.holdsUntilWindowCloses { // windows wait for the watermark of their lookups
+			op.InOrderWith = g.sourceFlows(g.sourcesOfDirectLookups(n))
+		}
 		g.describeReaders(op, n)
 		if n.hasTimeToLive() {
 			// The expiry waits for the lookups in other tasks that need these rows. An operator may

@@ -16,6 +16,8 @@ type lateReads struct {
 	last lateRead // several reads for one record count once
 	// lookup is set while a stream-table join or a processor reads a table.
 	lookup activeLookup
+	// scan is set while a processor scans a table, except while it handles a row.
+	scan activeLookup
 	// viewTime is set while a join reads a table that is ahead of it, through a view that hides the
 	// table's later updates and deletions. It is the time of the latest update that the view shows.
 	viewTime Opt[moldau.Timestamp]

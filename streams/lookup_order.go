@@ -2,6 +2,7 @@ package streams
 
 import (
 	"math"
+	"slices"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
@@ -17,8 +18,9 @@ import (
 // bounds for what no entry tells, so the check may count too many records. It can miss some beyond
 // maxOrderLead, or after a restart if the offset metadata had no room for the bounds.
 type lookupOrder struct {
-	late  *lateReads
-	table string // the operator for which late updates are counted
+	late     *lateReads
+	table    string        // the operator for which late updates are counted
+	replaced *replacedRows // nil unless the table has delayed lookups
 
 	// These cover all keys, and are committed with the offsets.
 	highestLookup   *moldau.Timestamp
@@ -90,14 +92,20 @@ func (o *lookupOrder) checkLookup(updatedAt moldau.Timestamp) {
 }
 
 // lookUpRow returns the row that the current lookup finds for the key of entry, and its timestamp.
-func (c *entryCache[K, V]) lookUpRow(entry *cacheEntry[K, V]) (Opt[V], moldau.Timestamp) {
-	ts := c.order.late.lookup.time
-	c.order.recordLookup(&entry.lookedUpAt, ts)
-	if update := c.stragglers.find(entry.rawKey, ts); update != nil {
-		return update.value, update.time
+func (c *entryCache[K, V]) lookUpRow(entry *cacheEntry[K, V]) (Opt[V], moldau.Timestamp, error) {
+	lookup := c.order.late.lookup
+	c.order.recordLookup(&entry.lookedUpAt, lookup.time)
+	if update := c.stragglers.find(entry.rawKey, lookup.time); update != nil {
+		return update.value, update.time, nil
+	}
+	if entry.mayHaveHadOtherRowAt(lookup.time) && c.replaced.serves(lookup) {
+		row, ts, err := c.replacedRow(entry.rawKey, lookup.time)
+		if err != nil || row.ok || c.replaced.covers(lookup) {
+			return row, ts, err
+		}
 	}
 	c.order.checkLookup(c.lastChange(entry))
-	return Opt[V]{entry.value, entry.present}, entry.time
+	return Opt[V]{entry.value, entry.present}, entry.time, nil
 }
 
 // lastChange returns the timestamp of the last update or deletion of the key of entry. The store has
@@ -119,6 +127,7 @@ func (c *entryCache[K, V]) recordDecision(entry *cacheEntry[K, V], ts moldau.Tim
 
 // checkUpdateOrder checks an update of entry with the timestamp ts.
 func (c *entryCache[K, V]) checkUpdateOrder(entry *cacheEntry[K, V], ts moldau.Timestamp) {
+	c.discardOutdatedRows(entry, ts)
 	if c.order == nil {
 		return
 	}
@@ -171,8 +180,16 @@ func (t tableOrder) checkScanUntil(end moldau.Timestamp) {
 		}
 		o.raise(&o.highestScan, min(o.late.lookup.time, end))
 		o.raise(o.highestLookup, o.highestScan)
-		o.checkLookup(min(*o.highestUpdate, end))
+		if !o.replaced.covers(o.late.lookup) {
+			o.checkLookup(min(*o.highestUpdate, end))
+		}
 	}
+}
+
+// hasReplacedRows reports whether the current lookup finds the earlier rows of all stores.
+func (t tableOrder) hasReplacedRows() bool {
+	lacksThem := func(o *lookupOrder) bool { return !o.replaced.serves(o.late.lookup) }
+	return len(t) > 0 && !slices.ContainsFunc(t, lacksThem)
 }
 
 // openWindowOrderCheck returns the check for a lookup of a key in t. It does nothing unless t is

@@ -10,6 +10,7 @@ import (
 func (g *flowGraph) describeLookupOrder() {
 	for _, n := range g.nodes {
 		n.feedsLookedUpStore = slices.ContainsFunc(g.downstream(n)[1:], g.hasLookedUpStore)
+		n.isBufferLookedUp = n.isSuppression && len(g.lookupsInStoreOf(n)) > 0
 	}
 	for _, writer := range g.nodes {
 		table := writer

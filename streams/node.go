@@ -86,6 +86,10 @@ type node struct {
 	learnsExpiryFromTombstones bool    // as ToTable, GroupTable, TopN, Suppress and foreign-key joins do
 	ignoresTombstones          bool    // an operator on streams, which emits nothing for an expired row's tombstone
 	derivedFrom                []*node // the tables whose rows this table receives, if it has trackExpiry
+	hasStreamTimeTimers        bool    // it is a processor with Timers on stream time
+	hasDelayedInput            bool    // an operator upstream delaysRecords
+	isSuppression              bool    // it is Suppress or SuppressUntilWindowCloses
+	isBufferLookedUp           bool    // lookups read the updates that this suppression holds
 	trackExpiry                func()  // makes lookups in this table ignore expired rows; nil if it cannot
 	holdsBackExpiry            bool    // joinedWith keeps expired rows until this node's input has passed them
 
@@ -110,7 +114,7 @@ type node struct {
 	detourFrom           []*node    // for the source of a detour, the nodes whose records it continues
 	otherSide            *node      // for a side of a table join, the other one, unless an update reaches both
 	sideStore            *storeSpec // for such a side that offers a detour, the store of its own table
-	causesStores         []string   // the runtime's stores for the causes of its state
+	addedStores          []string   // those that Build adds outside the graph, for Describe
 	turnCause            string     // for a source that still takes turns, why it does
 }
 
@@ -122,7 +126,13 @@ func (n *node) storeNames() (names []string) {
 	for _, s := range n.stores {
 		names = append(names, s.name)
 	}
-	return append(names, n.causesStores...)
+	return append(names, n.addedStores...)
+}
+
+func (n *node) showAddedStore(name string) {
+	if !slices.Contains(n.addedStores, name) { // Build may be called again
+		n.addedStores = append(n.addedStores, name)
+	}
 }
 
 // connect adds an edge to the graph.

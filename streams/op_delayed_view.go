@@ -138,7 +138,8 @@ func (v *delayedView[K, V]) openLookup(task *taskrunner.Task, current rowLookup[
 		if err != nil {
 			return row, err
 		}
-		if !hasPending {
+		precedesView := ts < *view.pending.visibleTime
+		if !hasPending || (precedesView && order.hasReplacedRows()) {
 			return current(key, ts)
 		}
 		if !row.ok { // the row may have been deleted before the pending update

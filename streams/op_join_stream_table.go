@@ -7,6 +7,9 @@ import "github.com/moldau/moldau/streams/internal/taskrunner"
 // task, which processes its input topics in timestamp order. If t is Versioned, the lookup sees the
 // row as of the record's timestamp; see also Grace (ST-74, ST-75).
 //
+// A record that an operator has held back, such as a final window or the output of a timer, also
+// finds the row as of its timestamp. Build adds a store with the earlier rows of t for that.
+//
 // If an input is out of order or its producer lags, a lookup can find another row than in a batch
 // job. The metric late_records_total counts that. Builder.SortInputs prevents it, as does Versioned
 // together with Grace.

@@ -29,15 +29,16 @@ type Processor[K, V, L, W any] interface {
 // ProcessorContext connects a Processor to its task. K and V are the types of the records that the
 // processor forwards.
 type ProcessorContext[K, V any] struct {
-	task        *taskrunner.Task
-	node        *node
-	clock       *taskrunner.ProcessorClock
-	next        func(*Record[K, V])
-	out         Record[K, V]
-	copyRecord  func(*Record[K, V]) Record[K, V]
-	timestamp   moldau.Timestamp // of the current record or timer; 0 before the first
-	keyTimers   []streamTimers   // the *TimersHandle of each stream-time Timers that the processor has opened
-	initialized bool             // Init has returned
+	task          *taskrunner.Task
+	node          *node
+	clock         *taskrunner.ProcessorClock
+	next          func(*Record[K, V])
+	out           Record[K, V]
+	copyRecord    func(*Record[K, V]) Record[K, V]
+	timestamp     moldau.Timestamp // of the current record or timer; 0 before the first
+	keyTimers     []streamTimers   // the *TimersHandle of each stream-time Timers that the processor has opened
+	initialized   bool             // Init has returned
+	inPunctuation bool
 	// retiming notes whether the processor forwards earlier timestamps than it receives. The
 	// watermark says nothing about such records, so downstream clocks must not pass them.
 	retiming  taskrunner.Retiming
@@ -53,6 +54,7 @@ type AnyContext interface {
 	setTimestamp(moldau.Timestamp)
 	addTimers(handle streamTimers)
 	isInitialized() bool
+	hasLookupTime() bool
 	readTime() moldau.Timestamp  // the time by which the processor's reads decide what has expired
 	writeTime() moldau.Timestamp // the time from which the rows that it writes live
 }
@@ -67,10 +69,16 @@ func (c *ProcessorContext[K, V]) addTimers(handle streamTimers) {
 
 func (c *ProcessorContext[K, V]) isInitialized() bool { return c.initialized }
 
+// hasLookupTime is false in Init, and in a punctuation, whose time depends on the steps of the
+// watermark. No batch job defines which updates of a table they should see.
+func (c *ProcessorContext[K, V]) hasLookupTime() bool { return c.initialized && !c.inPunctuation }
+
 // callback adapts the function of a punctuation.
 func (c *ProcessorContext[K, V]) callback(f func(at time.Time) error) func(moldau.Timestamp) error {
 	return func(at moldau.Timestamp) error {
 		c.timestamp = at
+		c.inPunctuation = true
+		defer func() { c.inPunctuation = false }() // also after a panic
 		return f(timeOf(at))
 	}
 }

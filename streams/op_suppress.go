@@ -19,8 +19,11 @@ import (
 // Joins and processors that read the result see the rows as they were last emitted. This needs an
 // additional store if the reader also receives t's updates by another path, or if t derives from a
 // self-join. A windowed table cannot have that store, so Build rejects reading it in those cases,
-// and after EmitFinal. A lookup counts as late if an update of its key has been buffered for more
-// than d by the lookup's timestamp, because only the input of t advances this stream time.
+// and after EmitFinal.
+//
+// Unlike in Kafka Streams, a stream-table join or a processor also sees a buffered row whose time limit
+// its own timestamp has reached. If the result has such a reader, an update at or after the limit
+// starts the next one, instead of being emitted at once.
 func (t Table[K, V]) Suppress(d time.Duration, opts ...SuppressOption) Table[K, V] {
 	return suppress(t, milliseconds(d), milliseconds(d), nil /* windowEnd */, parseOptions(opts))
 }
@@ -72,6 +75,7 @@ func suppress[K, V any](
 	n.maxOutputDelay = maxOutputDelay
 	n.learnsExpiryFromTombstones = true
 	n.holdsUntilWindowCloses = windowEnd != nil
+	n.isSuppression = true
 	n.emitsEarly = o.earlyInterval.ok
 	spec := &storeSpec{
 		name:            storeName,
@@ -104,6 +108,7 @@ func suppress[K, V any](
 			windowEnd:      windowEnd,
 			mayReorder:     windowEnd != nil && t.out.node.mayReorderWindows(),
 			exactOldValues: t.hasExactOldValues(),
+			isLookedUp:     n.isBufferLookedUp,
 			maxRecords:     o.maxRecords,
 			streamTime:     task.Clock(n.name, storeName, 0 /* lag */),
 			readTime:       taskReadTime(task),
@@ -176,7 +181,7 @@ func suppressedSupplier[K, V any](t, to Table[K, V], buffer *storeSpec) *readerS
 				late:     taskLateReads(task),
 			}
 			if to.isMaterialized() {
-				return emittedRowsReader[K, V]{to.openCache(task), reader}
+				reader.emitted = to.openCache(task)
 			}
 			return reader
 		},
@@ -194,6 +199,7 @@ type suppressBuffer[K, V any] struct {
 	hasEarlyRows   bool                     // this or an earlier version of the topology has EmitEarly
 	mayReorder     bool                     // updates can arrive after their window closed
 	exactOldValues bool                     // no old value means that the row was absent
+	isLookedUp     bool                     // lookups see the changes that are due by their timestamps
 	maxRecords     int                      // 0 for no limit
 	count          int                      // buffered keys; accurate only if maxRecords is set
 	streamTime     *taskrunner.Clock        // the watermark of the input changes
@@ -211,11 +217,11 @@ func taskSuppressBuffer[K, V any](task *taskrunner.Task, s *storeSpec) *suppress
 	return taskrunner.Once(task, s, func() *suppressBuffer[K, V] { return new(suppressBuffer[K, V]) })
 }
 
-// isDueForReader reports whether a buffered window would have been emitted if the watermark were at
+// isDueForReader reports whether a buffered change would have been emitted if the watermark were at
 // the timestamp of the current lookup. The watermark may be behind that timestamp by an amount that
 // depends on timing, so a lookup that went by what has been emitted would not be repeatable.
 func (s *suppressBuffer[K, V]) isDueForReader(buffered suppressedRecord) bool {
-	return s.windowEnd != nil && buffered.bufferTime <= *s.readTime-s.wait
+	return buffered.bufferTime <= *s.readTime-s.wait
 }
 
 // suppressedReader reads a suppressed table: the parent's rows, with the prior value for buffered
@@ -223,7 +229,8 @@ func (s *suppressBuffer[K, V]) isDueForReader(buffered suppressedRecord) bool {
 type suppressedReader[K, V any] struct {
 	buffer   *suppressBuffer[K, V]
 	parent   tableReader[K, V]
-	windowed bool // the parent's rows are not in serialized key order
+	emitted  *entryCache[K, V] // nil unless the table stores the rows that it has emitted
+	windowed bool              // the parent's rows are not in serialized key order
 	late     *lateReads
 }
 
@@ -250,6 +257,9 @@ func (r *suppressedReader[K, V]) get(key K, which rowValue) (value Opt[V], at mo
 		value, err = r.buffer.decode(row.value.new)
 		return value, row.value.time, err
 	}
+	if r.emitted != nil {
+		return r.emitted.get(key, which)
+	}
 	if row.present {
 		value, err = r.buffer.decode(row.value.prior)
 		return value, row.value.time, err
@@ -263,8 +273,27 @@ func (r *suppressedReader[K, V]) get(key K, which rowValue) (value Opt[V], at mo
 	return value, at, err
 }
 
+// checkLookup makes the parent check the order of the current lookup, if any, and its own updates.
+func (r *suppressedReader[K, V]) checkLookup(key K, which rowValue) error {
+	isLookup := which == currentValue && r.late.isLookingUp()
+	hasTimeLimit := r.buffer.windowEnd == nil
+	if !isLookup || !hasTimeLimit || !r.late.task.KeepsTimestampOrder() {
+		return nil
+	}
+	_, _, err := r.parent.get(key, currentValue)
+	return err
+}
+
+// unbuffered returns a reader that has all visible keys which are not in the buffer.
+func (r *suppressedReader[K, V]) unbuffered() tableReader[K, V] {
+	if r.emitted != nil {
+		return r.emitted
+	}
+	return r.parent
+}
+
 func (r *suppressedReader[K, V]) all(yield func(KeyValue[K, V], error) bool) {
-	r.union(r.parent.all, r.buffer.cache.all, false /* reverse */, r.asEmitted(yield))
+	r.union(r.unbuffered().all, r.buffer.cache.all, false /* reverse */, r.asEmitted(yield))
 }
 
 func (r *suppressedReader[K, V]) fetch(key K, from, to moldau.Timestamp, yield func(KeyValue[K, V], error) bool) {
@@ -280,7 +309,7 @@ func (r *suppressedReader[K, V]) scanRange(keys keyRange[K], yield func(KeyValue
 		scanReaderRange(r.parent, keys, yield) // yields the error for windowed tables
 		return
 	}
-	r.union(func(yield func(KeyValue[K, V], error) bool) { scanReaderRange(r.parent, keys, yield) },
+	r.union(func(yield func(KeyValue[K, V], error) bool) { scanReaderRange(r.unbuffered(), keys, yield) },
 		func(yield func(KeyValue[K, suppressedRecord], error) bool) {
 			r.buffer.cache.scanRange(keys, yield)
 		}, keys.reverse, r.asEmitted(yield))
@@ -400,8 +429,9 @@ func (s *suppressBuffer[K, V]) process(r *Record[K, Change[V]]) error {
 	}
 	emitsEarly := s.early.interval > 0
 	// An early result must not include this update if it was due before it, even if stream time has
-	// not got that far.
-	if emitsEarly && row.present && row.value.bufferTime <= r.Timestamp {
+	// not got that far. Nor must a change that lookups may already have seen.
+	hasExactTimeLimit := emitsEarly || (s.isLookedUp && s.windowEnd == nil)
+	if hasExactTimeLimit && row.present && row.value.bufferTime <= r.Timestamp-s.wait {
 		s.release(row)
 		if row, err = s.cache.find(r.Key); err != nil {
 			return err

@@ -100,6 +100,7 @@ func (g *flowGraph) processorTime(nodes []*node, first *node, holders, behind []
 		return n.kind == sourceNode && g.flows[n].Ordered
 	}))
 	op.Index = first.index
+	op.InOrderWith = g.tablesReadByTimers(nodes)
 	op.Label = "processors" // for the status and the metrics
 	if len(holders) > 0 {
 		op.Label += "-after-" + holders[len(holders)-1].name

@@ -68,57 +68,118 @@ func (c *entryCache[K, V]) scan(keys rawRange, yield func(KeyValue[K, V], error)
 	if keys.high != nil && bytes.Compare(keys.low, keys.high) >= 0 {
 		return
 	}
-	changed := c.dirtyInRange(string(keys.low), string(keys.high))
-	if keys.reverse {
-		slices.Reverse(changed)
+	s := &cacheScan[K, V]{
+		entryCache: c,
+		reverse:    keys.reverse,
+		changed:    c.dirtyInRange(string(keys.low), string(keys.high)),
+		time:       c.currentReadTime(),
+		yield:      yield,
 	}
-	readTime := c.currentReadTime() // entries that have expired by this time are skipped
 	// Expired entries are deleted by the watermark, the event time that all input has reached. A
-	// scan that is behind it may miss some that were alive at readTime, so the metrics count it as
+	// scan that is behind it may miss some that were alive at its time, so the metrics count it as
 	// late.
-	c.deletions.countIfLateRead(readTime)
-	more := true // false once yield has stopped the iteration
-	yieldSlot := func(slot int32) {
-		entry := &c.slots[slot]
-		entry.referenced = true // recently used, for eviction
-		if entry.present && !c.timeToLive.hasExpired(entry.time, readTime) {
-			more = yield(KeyValue[K, V]{entry.key, entry.value}, nil)
-		}
-	}
-	visit := func(key, value []byte, ts moldau.Timestamp) (_ bool, err error) {
-		for more && len(changed) > 0 && comesBefore(c.slots[changed[0]].rawKey, string(key), keys.reverse) {
-			yieldSlot(changed[0])
-			changed = changed[1:]
-		}
-		if !more {
-			return false, nil
-		}
-		if slot, ok := c.slotOf(key); ok {
-			if len(changed) > 0 && changed[0] == slot {
-				changed = changed[1:]
-			}
-			yieldSlot(slot)
-			return more, nil
-		}
-		if c.timeToLive.hasExpired(ts, readTime) {
-			return true, nil
-		}
-		var entry KeyValue[K, V]
-		if entry.Key, err = c.keys.Decode(key); err == nil {
-			entry.Value, err = c.values.Decode(value)
-		}
-		if err == nil {
-			more = yield(entry, nil)
-		}
-		return more, err
-	}
-	err := c.store.EachInDirection(keys.low, keys.high, keys.reverse, visit)
-	for ; more && err == nil && len(changed) > 0; changed = changed[1:] {
-		yieldSlot(changed[0])
-	}
-	if err != nil && more {
+	c.deletions.countIfLateRead(s.time)
+	if err := s.run(keys); err != nil && !s.isStopped {
 		yield(KeyValue[K, V]{}, err)
 	}
+}
+
+// cacheScan is one iteration over an entryCache and its store.
+type cacheScan[K, V any] struct {
+	*entryCache[K, V]
+	reverse   bool
+	changed   []int32          // the remaining slots whose keys the store may lack, in the order of the scan
+	time      moldau.Timestamp // entries that have expired by this time are skipped
+	isDelayed bool             // it yields the rows as they were at that time; see replacedRows
+	yield     func(KeyValue[K, V], error) bool
+	isStopped bool // by yield
+}
+
+func (s *cacheScan[K, V]) run(keys rawRange) error {
+	if s.order != nil && s.replaced.covers(s.order.late.scan) {
+		s.isDelayed = true
+		s.time = s.order.late.scan.time
+		if err := s.addDeletedKeys(keys); err != nil {
+			return err
+		}
+	}
+	if s.reverse {
+		slices.Reverse(s.changed)
+	}
+	if err := s.store.EachInDirection(keys.low, keys.high, s.reverse, s.visitStored); err != nil {
+		return err
+	}
+	return s.yieldChangedWhile(func(string) bool { return true })
+}
+
+// addDeletedKeys adds the keys to s.changed that were deleted after the time of the scan.
+func (s *cacheScan[K, V]) addDeletedKeys(keys rawRange) error {
+	for _, rawKey := range s.replaced.deletedAfter(s.time, keys) {
+		entry, err := s.lookupBytes([]byte(rawKey))
+		if err != nil {
+			return err
+		}
+		s.changed = append(s.changed, entry.slot)
+	}
+	slices.SortFunc(s.changed, s.compareKeys)
+	s.changed = slices.Compact(s.changed)
+	return nil
+}
+
+// visitStored yields the entries up to and including one of the store.
+func (s *cacheScan[K, V]) visitStored(key, value []byte, ts moldau.Timestamp) (more bool, err error) {
+	err = s.yieldChangedWhile(func(rawKey string) bool { return comesBefore(rawKey, string(key), s.reverse) })
+	if err != nil || s.isStopped {
+		return false, err
+	}
+	slot, isCached := s.slotOf(key)
+	switch {
+	case isCached:
+		if len(s.changed) > 0 && s.changed[0] == slot {
+			s.changed = s.changed[1:]
+		}
+		err = s.yieldEntry(&s.slots[slot])
+	case !s.timeToLive.hasExpired(ts, s.time):
+		err = s.yieldStored(key, value, ts)
+	}
+	return !s.isStopped, err
+}
+
+func (s *cacheScan[K, V]) yieldChangedWhile(isNext func(rawKey string) bool) error {
+	for !s.isStopped && len(s.changed) > 0 && isNext(s.slots[s.changed[0]].rawKey) {
+		if err := s.yieldEntry(&s.slots[s.changed[0]]); err != nil {
+			return err
+		}
+		s.changed = s.changed[1:]
+	}
+	return nil
+}
+
+func (s *cacheScan[K, V]) yieldStored(key, value []byte, ts moldau.Timestamp) (err error) {
+	entry := cacheEntry[K, V]{time: ts, present: true}
+	if s.isDelayed {
+		entry.rawKey = string(key)
+	}
+	if entry.key, err = s.keys.Decode(key); err != nil {
+		return err
+	}
+	if entry.value, err = s.values.Decode(value); err != nil {
+		return err
+	}
+	return s.yieldEntry(&entry)
+}
+
+func (s *cacheScan[K, V]) yieldEntry(entry *cacheEntry[K, V]) (err error) {
+	entry.referenced = true // recently used, for eviction
+	row := Opt[V]{entry.value, entry.present}
+	ts := entry.time
+	if s.isDelayed && entry.mayHaveHadOtherRowAt(s.time) {
+		row, ts, err = s.replacedRow(entry.rawKey, s.time)
+	}
+	if row.ok && !s.timeToLive.hasExpired(ts, s.time) {
+		s.isStopped = !s.yield(KeyValue[K, V]{entry.key, row.value}, nil)
+	}
+	return err
 }
 
 // dirtyInRange returns a new slice with the slots of the dirty entries in [low, high), in key

@@ -203,7 +203,10 @@ func (c *entryCache[K, V]) get(key K, which rowValue) (value Opt[V], ts moldau.T
 	}
 	value, ts = Opt[V]{entry.value, entry.present}, entry.time
 	if c.order != nil && c.order.late.isLookingUp() {
-		value, ts = c.lookUpRow(entry)
+		value, ts, err = c.lookUpRow(entry)
+		if err != nil {
+			return value, 0, err
+		}
 	}
 	if c.timeToLive.hasExpired(ts, readTime) {
 		return None[V](), ts, nil

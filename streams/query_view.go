@@ -17,6 +17,9 @@ import (
 //		return nil
 //	}
 //
+// A stream-time timer, and a record that an operator has held back, see a Table as it was at their
+// own time. Init, punctuations and wall-clock timers see its current rows.
+//
 // Returned keys and values are copies. Use FetchWindows to read the windows of a key in a windowed
 // table.
 type TableView[K, V any] struct {
@@ -54,7 +57,7 @@ func (t Table[K, V]) Open(c AnyContext) *TableView[K, V] {
 	late := taskLateReads(task)
 	beginRead := func() {
 		*readTime = c.readTime()
-		if c.isInitialized() { // Init has no event time
+		if c.hasLookupTime() {
 			late.beginLookup(processor, *readTime)
 		}
 	}
@@ -150,6 +153,7 @@ func (v *TableView[K, V]) scan(keys keyRange[K]) iter.Seq2[KeyValue[K, V], error
 // beginScan ends the lookup at once, because the processor may forward records during the scan.
 func (v *TableView[K, V]) beginScan() {
 	v.beginRead()
+	v.late.scan = v.late.lookup
 	v.late.endLookup()
 }
 
@@ -157,8 +161,11 @@ func (v *TableView[K, V]) beginScan() {
 // reach a lookup, which sets that time for the whole task.
 func (v *TableView[K, V]) resumingScan(yield func(KeyValue[K, V], error) bool) func(KeyValue[K, V], error) bool {
 	scanTime := *v.readTime
+	scan := v.late.scan
 	return func(row KeyValue[K, V], err error) bool {
+		v.late.scan = activeLookup{}
 		more := yield(row, err)
+		v.late.scan = scan
 		*v.readTime = scanTime
 		return more
 	}
@@ -166,6 +173,7 @@ func (v *TableView[K, V]) resumingScan(yield func(KeyValue[K, V], error) bool) f
 
 // endScan checks the order of the scan and the table's updates.
 func (v *TableView[K, V]) endScan() {
+	v.late.scan = activeLookup{}
 	v.beginRead()
 	v.order.checkScan()
 	v.late.endLookup()

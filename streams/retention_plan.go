@@ -78,6 +78,11 @@ func (g *flowGraph) lookupsInStoreOf(n *node) []*node {
 	return filterNodes(g.readersOf(n), func(reader *node) bool { return !g.hasTableInput(reader) })
 }
 
+// sourcesOfDirectLookups returns the sources whose records read a store of n without a view.
+func (g *flowGraph) sourcesOfDirectLookups(n *node) []*node {
+	return upstreamSourcesInTask(slices.DeleteFunc(g.lookupsInStoreOf(n), (*node).letsTableRunAhead)...)
+}
+
 // holdsRecords reports whether n keeps records or updates until its clock has passed them. The
 // output of a table with a time to live lags too, but only its tombstones do.
 func (n *node) holdsRecords() bool { return n.maxOutputDelay > 0 && !n.deletesExpiredRows }
@@ -86,19 +91,27 @@ func (n *node) holdsRecords() bool { return n.maxOutputDelay > 0 && !n.deletesEx
 func (n *node) suppressesWindows() bool { return n.holdsUntilWindowCloses && !n.aggregatesWindows() }
 
 // sourcesToDrainBeforeFlush returns the sources that App.RunToEnd must drain, besides those
-// upstream, before the nodes and their ancestors can emit all that they hold. A join with a grace
-// period needs its table. A suppression waits for its readers, whose records may be from before a
-// window's close and must not see it. Sources whose records are delayed upstream are left out,
-// because they may be waiting for the flush.
+// upstream, before the nodes and their ancestors can emit all that they hold:
+//   - A join with a grace period, and a processor with timers, need their tables.
+//   - Timers also need the tables in which their records are looked up.
+//   - A suppression waits for its readers, whose records may be from before a change is due.
+//
+// Of the last two, sources whose records are delayed upstream are left out, because they may be
+// waiting for the flush.
 func (g *flowGraph) sourcesToDrainBeforeFlush(nodes ...*node) []*taskrunner.Flow {
-	var sources []*node
-	for _, n := range filterNodes(ancestorsInTask(nodes...), (*node).holdsRecords) {
-		sources = append(sources, upstreamSourcesInTask(g.tablesLookedUpBy(n)...)...)
-		if n.suppressesWindows() {
-			sources = append(sources, upstreamSourcesInTask(g.lookupsInStoreOf(n)...)...)
+	var ownTables, downstream []*node
+	for _, n := range ancestorsInTask(nodes...) {
+		if n.holdsRecords() || n.hasStreamTimeTimers {
+			ownTables = append(ownTables, upstreamSourcesInTask(g.tablesLookedUpBy(n)...)...)
+		}
+		if n.hasStreamTimeTimers {
+			downstream = append(downstream, g.tableSources(n)...)
+		}
+		if n.isSuppression {
+			downstream = append(downstream, upstreamSourcesInTask(g.lookupsInStoreOf(n)...)...)
 		}
 	}
-	return g.sourceFlows(slices.DeleteFunc(sources, g.isDelayedUpstream))
+	return g.sourceFlows(slices.Concat(ownTables, slices.DeleteFunc(downstream, g.isDelayedUpstream)))
 }
 
 // sourcesOfHeldLookups returns the sources that App.RunToEnd must flush before the expiring table

@@ -31,6 +31,7 @@ type entryCache[K, V any] struct {
 
 	order      *lookupOrder          // nil unless lookups read the store
 	stragglers *stragglerIndex[K, V] // nil unless they also read unprocessed updates
+	replaced   *replacedRows         // nil unless some of them are delayed
 
 	replacedTime *moldau.Timestamp // see taskReplacedTime; nil if the cache belongs to a window
 
@@ -85,6 +86,10 @@ func openEntryCache[K, V any](
 		cache := newEntryCache(task.Store(s.name), keys, values, s.sendOldValues)
 		cache.replacedTime = taskReplacedTime(task, s)
 		cache.order = taskLookupOrder(task, s)
+		cache.replaced = openReplacedRows(task, s, &cache, values)
+		if cache.order != nil {
+			cache.order.replaced = cache.replaced
+		}
 		if s.timeToLive.length > 0 {
 			cache.timeToLive = s.timeToLive
 			// All caches of the task share this time. Before it reads, a join or a processor sets
@@ -368,6 +373,9 @@ func (c *entryCache[K, V]) replace(key K, value Opt[V], ts moldau.Timestamp) (pr
 	}
 	c.checkReplacement(entry, ts)
 	c.checkUpdateOrder(entry, ts)
+	if err := c.keepReplacedRow(entry, entry.value, !value.ok, ts); err != nil {
+		return previous, err
+	}
 	c.markDirty(entry)
 	entry.value = value.value
 	entry.present = value.ok

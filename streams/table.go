@@ -44,6 +44,7 @@ type storeSpec struct {
 	timeSuffixSize      int                                 // bytes of window bounds at the end of each key
 	hasReaders          bool                                // joins or processors read it, which extends retention
 	lookedUpTable       *node                               // its table, if that needs a lookupOrder
+	replacedRows        *replacedRowsSpec                   // nil unless its table has delayed lookups
 	openFor             moldau.Timestamp                    // how long a window is open; 0 means forever
 	retention           moldau.Timestamp                    // total window retention; 0 if not set
 	auxiliaryOf         *node                               // its writer if it is auxiliary (see newAuxiliaryStore)
@@ -277,6 +278,9 @@ type tableWriter[K, V any] struct {
 	emit        func(*cacheEntry[K, V], []Header) // nil if updates are emitted at commit
 	expiry      *rowExpiry[K, V]                  // nil without a time to live
 	hasChildren bool                              // an operator receives the updates
+
+	// original is a copy of the row from beginUpdate, if the table keeps its replaced rows.
+	original Opt[KeyValue[string, V]]
 }
 
 // openWriter opens the table's cache and its downstream operators in task.
@@ -313,7 +317,19 @@ func (w *tableWriter[K, V]) beginUpdate(key K) *cacheEntry[K, V] {
 		return nil
 	}
 	w.cache.saveOldValue(entry)
+	if w.cache.replaced != nil && !w.node.storesRecords {
+		w.original = Some(KeyValue[string, V]{entry.rawKey, w.cache.copyValue(entry.value)})
+	}
 	return entry
+}
+
+// popOriginalValue returns the value that entry had before any function has modified it in place.
+func (w *tableWriter[K, V]) popOriginalValue(entry *cacheEntry[K, V]) V {
+	if !w.original.ok || w.original.value.Key != entry.rawKey {
+		return entry.value
+	}
+	w.original.ok = false
+	return w.original.value.Value
 }
 
 // set stores the new value of entry and, with EmitEach, emits it. The update gets the given headers.
@@ -323,6 +339,10 @@ func (w *tableWriter[K, V]) set(entry *cacheEntry[K, V], value Opt[V], ts moldau
 		w.expiry.beforeWrite(entry, ts) // schedules the row's removal
 	}
 	w.cache.checkUpdateOrder(entry, ts)
+	if err := w.cache.keepReplacedRow(entry, w.popOriginalValue(entry), !value.ok, ts); err != nil {
+		w.task.Fail(w.node.name, err)
+		return
+	}
 	w.cache.markDirty(entry)
 	entry.value = value.value
 	entry.present = value.ok

@@ -169,11 +169,14 @@ func (c *ProcessorContext[K, V]) readTime() moldau.Timestamp {
 }
 
 // writeTime returns the time at which the processor writes rows that expire. That is the timestamp of
-// the current record or timer, but at most stream time, because the time of a wall-clock timer may be
-// far ahead of the input.
+// the current record or timer. Except in a stream-time timer, it is at most stream time, because the
+// time of a wall-clock timer may be far ahead of the input.
 func (c *ProcessorContext[K, V]) writeTime() moldau.Timestamp {
 	hasInputRecord := c.task.In != nil
 	if hasInputRecord && c.timestamp <= c.task.In.Time {
+		return c.timestamp
+	}
+	if c.task.InStreamTimeTimer() && c.timestamp != 0 { // App.RunToEnd fires timers beyond stream time
 		return c.timestamp
 	}
 	streamTime := c.task.StreamTimeOf(c.node.name)

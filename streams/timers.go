@@ -48,6 +48,7 @@ func (t Timers[K]) connectTo(b *Builder, n *node) {
 			"merge their streams into one processor, or declare timers for each",
 			b.nodes[at].name, n.name, t.store.name)
 	}
+	n.hasStreamTimeTimers = n.hasStreamTimeTimers || !t.wallClock
 	b.addStore(n, t.store)
 }
 

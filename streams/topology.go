@@ -146,6 +146,7 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 		sub.StoreInputs = graph.storeInputs(nodes)
 		sub.AuxiliaryInputs = graph.auxiliaryInputs(nodes)
 		graph.addCausesStores(&sub, nodes)
+		graph.addReplacedRows(&sub, nodes)
 		addSortStores(&sub)
 		sub.CopartitionGroups = copartitionGroups(nodes)
 		sub.Names = t.numberedNames(nodes) // to detect generated names that shift between versions

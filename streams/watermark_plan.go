@@ -126,6 +126,9 @@ func (g *flowGraph) awaitedBy(n *node) []*node {
 		if a.maxOutputDelay > 0 {
 			return slices.Concat(g.predecessors(a), g.nodesAwaitedByClock(a))
 		}
+		if a.hasStreamTimeTimers { // App.RunToEnd fires them once their tables are complete
+			return slices.Concat(g.predecessors(a), upstreamSourcesInTask(g.tablesLookedUpBy(a)...))
+		}
 		return g.predecessors(a)
 	}
 	return reachable(awaited, n)

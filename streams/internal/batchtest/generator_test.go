@@ -240,6 +240,9 @@ func (g *generator) operator(depth int, mayDelay bool) *generatedStream {
 	if g.loops && g.IntN(3) > 0 {
 		return g.loop(depth - 1)
 	}
+	if g.delays && mayDelay && g.IntN(3) > 0 {
+		return g.delayedLookup(depth - 1)
+	}
 	switch n := g.IntN(10); {
 	case n == 0:
 		a, b := g.stream(depth-1, mayDelay), g.stream(depth-1, mayDelay)

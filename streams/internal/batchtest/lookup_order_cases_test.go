@@ -149,7 +149,7 @@ func TestLookupInASuppressedTableIsChecked(t *testing.T) {
 	}{
 		"emitted":       {before: []event{rowOfA(10), otherRow}},
 		"not due":       {before: []event{rowOfA(50)}},
-		"overdue":       {before: []event{rowOfA(10)}, late: 1},
+		"overdue":       {before: []event{rowOfA(10)}},
 		"later update":  {before: []event{rowOfA(60), otherRow}, late: 1},
 		"missed update": {after: []event{rowOfA(10), otherRow}, late: 1},
 	} {
@@ -212,7 +212,7 @@ func TestLookupOfATimerIsChecked(t *testing.T) {
 		late          int
 	}{
 		"in order":       {reader: "Get", before: []int{4}, after: []int{6}},
-		"later update":   {reader: "Get", before: []int{6}, late: 1},
+		"later update":   {reader: "Get", before: []int{6}},
 		"missed update":  {reader: "Get", after: []int{4}, late: 1},
 		"later version":  {reader: "GetAsOf", before: []int{4, 6}},
 		"missed version": {reader: "GetAsOf", after: []int{4}, late: 1},

@@ -141,9 +141,7 @@ func runGenerated(t *testing.T, seed uint64, s scenario, changePlan func(*taskru
 		r.settle()
 		err = g.compare(false, r.read)
 	}
-	if counted := r.countOutOfOrder(); counted > 0 && g.isOrdered() {
-		err = errors.Join(err, fmt.Errorf("%w: %d are out of order, want none", errWrongLateCount, counted))
-	}
+	err = errors.Join(err, r.checkNoneOutOfOrder())
 	for _, i := range r.instances {
 		if !bounded {
 			i.config.Bounded = true
@@ -156,8 +154,15 @@ func runGenerated(t *testing.T, seed uint64, s scenario, changePlan func(*taskru
 	}) {
 		err = errors.Join(err, errors.New("the bounded run does not end"))
 	}
-	if err = errors.Join(err, g.compare(true, r.read)); err != nil {
+	if err = errors.Join(err, r.checkNoneOutOfOrder(), g.compare(true, r.read)); err != nil {
 		return fmt.Errorf("%d instances, live %v, %v\n%w", n, live, g, err)
+	}
+	return nil
+}
+
+func (r *generatedRun) checkNoneOutOfOrder() error {
+	if counted := r.countOutOfOrder(); counted > 0 && r.isOrdered() {
+		return fmt.Errorf("%w: %d are out of order, want none", errWrongLateCount, counted)
 	}
 	return nil
 }

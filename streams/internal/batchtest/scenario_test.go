@@ -40,6 +40,7 @@ type scenario struct {
 	lookups      bool // tables are looked up despite disorder; a wrong result must be counted as late
 	versioned    bool // versioned tables are looked up with a grace period
 	sorted       bool // the topology has SortInputs, so that all operators get ordered input
+	delays       bool // timers and held records look up tables, and tables are suppressed
 	late         lateness
 }
 
@@ -107,6 +108,9 @@ func TestImperfectInput(t *testing.T) {
 		"sorted chain":     {sorted: true, chained: true, lagging: true},
 		"sorted loops":     {sorted: true, loops: true, jitter: true, lagging: true, outliers: 1},
 		"sorted, one late": {sorted: true, late: oneLate},
+		"sorted delays":    {sorted: true, delays: true, jitter: true, lagging: true},
+		"lagging delays":   {lookups: true, delays: true, lagging: true},
+		"one late delay":   {lookups: true, delays: true, late: oneLate},
 		"one late":         {late: oneLate, partitions: 1},
 		"late and lagging": {late: someLate, lagging: true, outages: true},
 		"late outliers":    {late: someLate, outliers: 3, partitions: 1},

@@ -39,6 +39,7 @@ type Clock struct {
 	// watermark.
 	mayGetLoweredTimestamps bool
 	isNew                   bool // the offsets that the task started from had no entry for it
+	heldSources             heldSources
 }
 
 // Clock creates the clock of the operator node, which is committed under name. Other versions of the
@@ -204,7 +205,7 @@ func (t *Task) advanceClocks(s *progressSnapshot) error {
 		c.watermark.passIdleLookups(c.OperatorTime, s)
 		t.followActiveReaders(c, s) // the store's deletions also wait for some readers unless they are idle
 		t.updateWatermarks()
-		target := t.targetOf(c, s)
+		target := min(t.targetOf(c, s), t.limitByRecords(c, s))
 		if target == moldau.NoTimestamp {
 			continue
 		}

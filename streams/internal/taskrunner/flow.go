@@ -124,6 +124,12 @@ type OperatorTime struct {
 	// RemoteLookups has the watermark of the lookups in other tasks that need the operator's
 	// expiring rows, as in a foreign-key join. The clock waits for it. It is nil if there are none.
 	RemoteLookups *Sink
+	// HeldSources is set for the clock of a table's replaced rows. It has the sources, in any
+	// sub-topology, whose records an operator may hold on their way to a lookup in that table.
+	HeldSources []*Flow
+	// InOrderWith has sources whose existing records the clock must not pass, although it does not wait
+	// for their watermarks: the tables that timers look up, and the lookups in a suppressed table.
+	InOrderWith []*Flow
 	// HasDelayedLookups is set if an operator holds records back on their way to those lookups.
 	HasDelayedLookups bool
 	// DependsOnExpiry is set if the operator deletes expired rows, or if its output depends on one that does.

@@ -29,10 +29,13 @@ func (t *Task) IsIncomplete(store string) bool {
 	return t.metadata[name] != nil
 }
 
-// WarnIfNewlyIncomplete logs a warning if the task is the first to run with the named store since
-// that has missed input.
+// IsNewlyIncomplete reports whether the task is the first to run with the named store since that has
+// missed input.
+func (t *Task) IsNewlyIncomplete(store string) bool { return slices.Contains(t.newlyIncomplete, store) }
+
+// WarnIfNewlyIncomplete logs a warning if the named store IsNewlyIncomplete.
 func (t *Task) WarnIfNewlyIncomplete(store, msg string, remedy error) {
-	if slices.Contains(t.newlyIncomplete, store) {
+	if t.IsNewlyIncomplete(store) {
 		t.worker.instance.log(msg, remedy, "task", t.ID, "store", store)
 	}
 }

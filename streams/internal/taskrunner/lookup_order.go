@@ -35,7 +35,7 @@ func (t *Task) OptionalTime(name string) *moldau.Timestamp {
 var errOutOfOrder = errors.New("a lookup has missed an update of its row or has seen a later one, or an aggregate " +
 	"has ended at another time than in a batch job; a partition is out of order, a producer lags, or an operator " +
 	"delays records; call Builder.SortInputs, or make the table Versioned and give its join a Grace, or put " +
-	"SortByTime before the aggregation; in a timer, use GetAsOf; look up a table before its Suppress; " +
+	"SortByTime before the aggregation; look up a table before an operator that delays its updates; " +
 	"in a backlog, a larger Config.CacheBytes also lets lookups search more of the table's topic")
 
 // OutOfOrder counts a lookup or an update that comes after a later one which it should precede.

@@ -318,6 +318,9 @@ func (t *Task) advanceToRecord(in *Input) error {
 		t.updateWatermarks()
 	}
 	for _, c := range t.processorClocks {
+		if c.ignoresRecordsOf(in.source.Flow) {
+			continue
+		}
 		isAlarmDue := c.Observe(in.Time) >= c.nextAlarm
 		if !isAlarmDue || c.isRecordBetweenResults {
 			continue

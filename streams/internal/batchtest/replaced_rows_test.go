@@ -1,0 +1,215 @@
+package batchtest
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// In these tests the topic in is a table. A left join holds the records of other before they look it up.
+
+func heldForAMinute(s valueStream) valueStream {
+	none := s.Filter(func(string, int64) bool { return false })
+	keepLeft := func(v int64, _ streams.Opt[int64]) int64 { return v }
+	return streams.LeftJoin(s, none, streams.Between(0, time.Minute), keepLeft)
+}
+
+func heldLookupPlan(t *testing.T, table func(valueStream) valueTable, looksUp bool) *taskrunner.Plan {
+	b := streams.NewBuilder().UseJSON()
+	rows := table(streams.Source(b, "in", serde.String, serde.Int64))
+	lookups := streams.Source(b, "other", serde.String, serde.Int64)
+	enrich(lookups, rows) // keeps both topics in one sub-topology
+	held := heldForAMinute(lookups)
+	if looksUp {
+		streams.LeftJoinTable(held, rows, pairWithOptional).To("out")
+	}
+	return build(t, b).Plan()
+}
+
+func plainRows(s valueStream) valueTable { return s.ToTable(streams.Materialized("rows")) }
+
+func (r textRun) expectLookups(lookups, history []event) {
+	r.t.Helper()
+	shape := lookupShape{history: func(updates []event) []event { return updates }}
+	if wrong := shape.countWrong(r, lookups, history); wrong > 0 {
+		r.t.Errorf("%d lookups are wrong", wrong)
+	}
+	r.expectLate(0)
+}
+
+func TestHeldLookupsFindReplacedRows(t *testing.T) {
+	t.Parallel()
+	updates := []event{rowOfA(10), rowOfA(20), deletionOfA(30), rowOfA(40), deletionOfA(50)}
+	lookups := []event{rowOfA(5), rowOfA(11), rowOfA(29), rowOfA(31), rowOfA(41), {"b", newValue(43, 1)}}
+	for _, cacheBytes := range []int64{0, 1} {
+		r := newTextRun(t, 1)
+		r.sendBatches("in", 1, updates...)
+		r.sendBatches("other", 1, lookups...)
+		config := textConfig()
+		config.CacheBytes = cacheBytes
+		r.start(1, heldLookupPlan(t, plainRows, true /* looksUp */), config)
+		r.settle()
+		r.runBounded(false /* keepOpen */) // restarts the instance
+		r.expectLookups(lookups, updates)
+	}
+}
+
+func TestReplacedRowIsNotModifiedInPlace(t *testing.T) {
+	t.Parallel()
+	table := func(s valueStream) valueTable {
+		add := func(_ string, v int64, total []int64) []int64 {
+			total[0] = sum(total[0], v)
+			return total
+		}
+		totals := streams.Aggregate(s.GroupByKey(), func() []int64 { return []int64{0} }, add, streams.InPlace())
+		return streams.MapTable(totals, func(total []int64) int64 { return total[0] })
+	}
+	r := newTextRun(t, 1)
+	updates := orderedEvents(r.Rand, 20, 1000)
+	lookups := orderedEvents(r.Rand, 20, 1001)
+	r.sendBatches("in", 5, updates...)
+	r.sendBatches("other", 5, lookups...)
+	r.start(1, heldLookupPlan(t, table, true /* looksUp */), textConfig())
+	r.runBounded(false /* keepOpen */)
+	r.expectLookups(lookups, batchFold(updates, sum))
+}
+
+func TestLookupIsCountedIfItsRowWasReplacedByAnotherDeployment(t *testing.T) {
+	t.Parallel()
+	for _, between := range []string{"added", "removed", "arrival order"} {
+		t.Run(between, func(t *testing.T) {
+			r := newTextRun(t, 1)
+			r.start(1, heldLookupPlan(t, plainRows, between != "added"), textConfig())
+			r.sendEach("in", rowOfA(10))
+			r.sendEach("other", rowOfA(11))
+			i := r.instances[0]
+			i.config.ArrivalOrder = between == "arrival order"
+			i.plan = heldLookupPlan(t, plainRows, i.config.ArrivalOrder)
+			i.restart()
+			r.sendEach("in", rowOfA(20))
+			i.config.ArrivalOrder = false
+			i.plan = heldLookupPlan(t, plainRows, true /* looksUp */)
+			r.runBounded(false /* keepOpen */)
+			r.expectOutOfOrder()
+		})
+	}
+}
+
+func TestReplacedRowsHaveALimitAndExpire(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("takes a second")
+	}
+	const updates = 20_000
+	r := newTextRun(t, 1)
+	config := textConfig()
+	config.CacheBytes = 100_000
+	r.start(1, heldLookupPlan(t, plainRows, true /* looksUp */), config)
+	log := r.captureLog()
+	r.instances[0].restart()
+	r.sendEach("other", event{"without a row", newValue(1, 1)})
+	r.sendBatches("in", 500, orderedEvents(r.Rand, updates, 2)...)
+	r.settle()
+	changelog, _, err := r.cluster.Committed(moldau.TopicPartition{Topic: application + "-rows-replaced-changelog"}, 0)
+	r.must(err)
+	kept := len(changelog)
+	if kept == 0 || kept > updates/2 || !strings.Contains(log.String(), "too many updates") {
+		t.Errorf("kept %d rows, and logged %q", kept, log)
+	}
+
+	r.sendEach("other", rowOfA(200_001), rowOfA(200_003))
+	r.sendEach("in", rowOfA(200_004))
+	r.runBounded(false /* keepOpen */)
+	r.expectLate(0)
+}
+
+// The timer fires when the row b is deleted, and c is inserted. A punctuation sees those changes.
+func TestTimerScansTheTableAsOfItsTime(t *testing.T) {
+	t.Parallel()
+	for _, restarts := range []bool{false, true} {
+		b := streams.NewBuilder()
+		table := streams.TableSource(b, "in", serde.String, serde.Int64)
+		timers := streams.NewTimers("timers", serde.String)
+		seen := make(map[string]string)
+		p := textProcessor{process: func(*textContext, textRecord) error { return nil }}
+		p.init = func(c *textContext) error {
+			scan := func(reader string, _ time.Time) error {
+				seen[reader] = ""
+				for row, err := range table.Open(c).All() {
+					if err != nil {
+						return err
+					}
+					seen[reader] += fmt.Sprint(row.Key, timeOf(row.Value))
+				}
+				return nil
+			}
+			c.ScheduleStreamTime(time.Millisecond, func(at time.Time) error { return scan("punctuation", at) })
+			return timers.Open(c, scan).Set("timer", time.UnixMilli(15))
+		}
+		p.addTo(textSource(b, "other"), streams.WithStores(table, timers))
+		r := newTextRun(t, 1)
+		r.start(1, build(t, b).Plan(), textConfig())
+		r.sendEach("in", rowOfA(10), event{"b", newValue(12, 1)})
+		r.sendEach("in", rowOfA(20), event{"b", newValue(22, 0)}, event{"c", newValue(24, 1)})
+		if restarts {
+			r.instances[0].restart()
+		}
+		r.sendEach("other", rowOfA(17), rowOfA(19))
+		if seen["timer"] != "a10b12" || seen["punctuation"] != "a20c24" {
+			t.Errorf("restarts %v: the scans have seen %v", restarts, seen)
+		}
+		r.expectLate(0)
+	}
+}
+
+// The table is complete some commits after the stream, and the windows must wait for the timers.
+func TestRunToEndClosesWindowsAfterTheTimersBeforeThem(t *testing.T) {
+	t.Parallel()
+	ttl := streams.TimeToLive(time.Hour)
+	for name, table := range map[string]func(valueStream) valueTable{
+		"repartitioned":   func(s valueStream) valueTable { return s.Repartition().Repartition().ToTable() },
+		"delayed":         func(s valueStream) valueTable { return heldForAMinute(s).Repartition().ToTable() },
+		"expiring groups": func(s valueStream) valueTable { return groupSizes(s.Repartition().ToTable(ttl)) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := streams.NewBuilder().UseJSON()
+			rows := table(streams.Source(b, "in", serde.String, serde.Int64))
+			p := timeoutProcessor{timers: streams.NewTimers("timers", serde.String), timeout: 10, table: &rows}
+			supplier := func() streams.Processor[string, int64, string, int64] { return new(p) }
+			in := streams.Source(b, "other", serde.String, serde.Int64)
+			fired := streams.Process(in, supplier, streams.WithStores(p.timers, rows))
+			counts := streams.CountWindows(fired.GroupByKey(), streams.Tumbling(time.Hour), streams.EmitFinal())
+			withoutWindows(counts).To("out")
+			r := newTextRun(t, 1)
+			r.sendBatches("in", 1, rowOfA(2))
+			r.sendBatches("other", 1, rowOfA(11), event{"b", newValue(31, 1)}, event{"c", newValue(33, 1)})
+			r.start(1, build(t, b).Plan(), textConfig())
+			r.runBounded(false /* keepOpen */)
+			if windows := len(r.read("out")); windows != 3 {
+				t.Errorf("got %d windows, want 3", windows)
+			}
+		})
+	}
+}
+
+func TestLastTimerOfARunDecidesByItsOwnTimeWhatHasExpired(t *testing.T) {
+	t.Parallel()
+	b := streams.NewBuilder()
+	rows := streams.Source(b, "in", serde.String, serde.Int64).ToTable(streams.TimeToLive(millis(20)))
+	p := timeoutProcessor{timers: streams.NewTimers("timers", serde.String), timeout: 30, table: &rows}
+	supplier := func() streams.Processor[string, int64, string, int64] { return new(p) }
+	in := streams.Source(b, "other", serde.String, serde.Int64)
+	streams.Process(in, supplier, streams.WithStores(p.timers, rows)).To("out")
+	r := newTextRun(t, 1)
+	r.sendBatches("in", 1, rowOfA(10))
+	r.sendBatches("other", 1, rowOfA(11))
+	r.start(1, build(t, b).Plan(), textConfig())
+	r.runBounded(false /* keepOpen */)
+	r.expectLookups([]event{rowOfA(41)}, nil /* history */)
+}

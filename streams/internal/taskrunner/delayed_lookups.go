@@ -1,0 +1,88 @@
+package taskrunner
+
+import (
+	"slices"
+
+	"github.com/moldau/moldau"
+)
+
+// MayHaveHeldRecordBefore reports whether a timer before ts is pending among the inputs of c, or an
+// operator there may hold records.
+func (t *Task) MayHaveHeldRecordBefore(c *Clock, ts moldau.Timestamp) bool {
+	isDueBefore := func(timers *ProcessorClock) bool { return timers.nextAlarm < ts }
+	return slices.ContainsFunc(c.watermark.timers, isDueBefore) || t.hasHeldSourceStarted(c)
+}
+
+// hasHeldSourceStarted reports whether any task has processed a record of the HeldSources.
+func (t *Task) hasHeldSourceStarted(c *Clock) bool {
+	if c.heldSources.haveStarted {
+		return true
+	}
+	hasStarted := slices.ContainsFunc(t.inputs, func(p *inputPartition) bool {
+		return p.time != moldau.NoTimestamp && slices.Contains(c.HeldSources, p.source.Flow)
+	})
+	if s := c.latest.Load(); s != c.heldSources.checked && s != nil {
+		c.heldSources.checked = s
+		for id := range s.partitionsOf(c.HeldSources) {
+			hasStarted = hasStarted || s.partitions[id].time != moldau.NoTimestamp
+		}
+	}
+	c.heldSources.haveStarted = hasStarted
+	return hasStarted
+}
+
+// heldSources caches the result of hasHeldSourceStarted.
+type heldSources struct {
+	haveStarted bool
+	checked     *progressSnapshot
+}
+
+// limitByRecords returns how far the unprocessed records of its InOrderWith let c advance.
+func (t *Task) limitByRecords(c *Clock, s *progressSnapshot) moldau.Timestamp {
+	limit := maxTimestamp
+	if len(c.InOrderWith) == 0 || !t.KeepsTimestampOrder() {
+		return limit
+	}
+	isNewest := func(candidate *cut) bool { return len(s.cuts) > 0 && candidate == s.cuts[0].cut }
+	for _, p := range t.inputs {
+		if !slices.Contains(c.InOrderWith, p.source.Flow) {
+			continue
+		}
+		for _, in := range p.lanes {
+			limit = min(limit, in.timeProcessed(s, isNewest))
+		}
+	}
+	return max(limit, moldau.NoTimestamp)
+}
+
+// ignoresRecordsOf reports whether f is no input of c, and may be ahead of its InOrderWith.
+func (c *Clock) ignoresRecordsOf(f *Flow) bool {
+	mayOvertake := func(other *Flow) bool { return !f.waitsFor(other) }
+	return slices.ContainsFunc(c.InOrderWith, mayOvertake) && !slices.Contains(c.Watermark.Sources, f)
+}
+
+// timeProcessed returns a time up to which the lane has no record left of the accepted cuts.
+func (in *Input) timeProcessed(s *progressSnapshot, accept func(*cut) bool) moldau.Timestamp {
+	switch {
+	case in.ready:
+		return in.Time - 1
+	case !in.isFromSorter && !in.isEmpty():
+		return moldau.NoTimestamp
+	}
+	bound, _ := in.bound(s, accept)
+	return bound
+}
+
+// CommittedStreamTime returns the highest timestamp in the offsets that the task has started from.
+func (t *Task) CommittedStreamTime() moldau.Timestamp {
+	highest := moldau.NoTimestamp
+	for _, o := range t.committed {
+		if o.Offset >= 0 {
+			highest = max(highest, decodeOffset(o).time)
+		}
+	}
+	return highest
+}
+
+// InStreamTimeTimer reports whether the task's current work results from a timer on stream time.
+func (t *Task) InStreamTimeTimer() bool { return t.trigger() == timerTrigger }
