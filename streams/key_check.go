@@ -35,7 +35,8 @@ func checkKeys[K, V any](t *taskrunner.Task, n *node, next func(*Record[K, V])) 
 	var locator *keyLocator[K] // of topic; nil if its keys are not checked
 	return func(r *Record[K, V]) {
 		// The record may have passed a topic that returns it to this task, a detour. Its origin is the
-		// position before that. A timer or a commit has none.
+		// position before that. A timer or a commit has none, and needs no check: the output of Process is
+		// repartitioned, and other operators emit only keys that were checked at their input.
 		name, _, offset, hasOrigin := t.RecordOrigin()
 		if !hasOrigin || r.NullKey {
 			next(r)

@@ -204,3 +204,34 @@ func TestMisplacedKeyBehindBuffer(t *testing.T) {
 		})
 	}
 }
+
+// The timer fires in partition 1 for a key of partition 0. Such a record has no origin, so it is not checked.
+func TestKeyFromATimerIsRepartitioned(t *testing.T) {
+	t.Parallel()
+	concat := func(left, right string) string { return left + right }
+	for name, meet := range map[string]func(fired, other textStream) textStream{
+		"lookup": func(fired, other textStream) textStream {
+			return streams.JoinTable(fired, other.ToTable(), concat)
+		},
+		"streams": func(fired, other textStream) textStream {
+			return streams.Join(fired, other, streams.Within(2*time.Hour), concat)
+		},
+		"queried table": func(fired, other textStream) textStream {
+			return streams.JoinTables(fired.ToTable(streams.Materialized("rows")), other.ToTable(), concat).ToStream()
+		},
+		"merge": func(fired, other textStream) textStream {
+			all := fired.Merge(other).GroupByKey().Reduce(concat).ToStream()
+			return all.Filter(func(_, v string) bool { return len(v) > 1 })
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := streams.NewBuilder()
+			meet(remind(textSource(b, "in"), "timers"), textSource(b, "other")).To("out")
+			r := newTextRun(t, 2)
+			r.put("other", 0, minute(0), "a")
+			r.put("in", 1, minute(1), "a")
+			r.runToEnd(b)
+			r.expectForwarded("aa")
+		})
+	}
+}
