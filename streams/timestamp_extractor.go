@@ -14,8 +14,8 @@ import (
 // f is not called for a tombstone, which gets the highest timestamp that precedes it in its
 // partition, or the Unix epoch if there is none. A tombstone never advances event time, and does not
 // confirm the timestamp of an outlier. f may be called twice for the update of a table.
-// With Builder.SortInputs, a tombstone instead gets the time that two consecutive records have reached,
-// minus the grace period. It still follows the earlier records of its key, and all released ones.
+// With Builder.SortInputs, a tombstone instead gets the time of its predecessor, unless the next record
+// shows that to be an outlier. It keeps its place among the records of its key, and follows all released ones.
 func (s Stream[K, V]) WithTimestampExtractor(f func(K, V) time.Time) Stream[K, V] {
 	extractFromValues(f).install(s.b, s.out.node)
 	return s
@@ -24,7 +24,8 @@ func (s Stream[K, V]) WithTimestampExtractor(f func(K, V) time.Time) Stream[K, V
 // WithRecordTimestampExtractor is like WithTimestampExtractor, but f receives every record,
 // tombstones included, with its headers and its timestamp in the topic. partitionTime is the highest
 // timestamp that precedes the record in its partition, or the Unix epoch (ST-3). With
-// Builder.SortInputs, it is the time that WithTimestampExtractor would give a tombstone.
+// Builder.SortInputs, it is the time that two consecutive records have reached, minus the grace period.
+// A tombstone for which f returns it unchanged then gets its time as with WithTimestampExtractor.
 //
 // f must be pure, because it may be called several times for a record. A result that is derived
 // from partitionTime must not confirm an outlier. If the two are within a second and not yet confirmed,

@@ -256,7 +256,7 @@ func TestSortedTombstonePrecedesTheNextRow(t *testing.T) {
 	r.putValues("in", "25 1000")
 	r.sendTo("in", 0, record.Record{Key: key}, record.Record{Key: key, Value: []byte("22")})
 	r.runBounded(false /* keepOpen */)
-	r.expectMinutes(20, 20, 22, 25, 1000)
+	r.expectMinutes(20, 22, 22, 25, 1000)
 }
 
 func TestFutureTimestampDoesNotBlockSortedRecords(t *testing.T) {

@@ -6,10 +6,14 @@ import "github.com/moldau/moldau"
 // among the processed records. If that is an outlier, the record merely repeats it. Operators see the
 // derived timestamp, but the watermark uses only Input.ownTime.
 
-// InheritTime returns the partition time, or 0 if there is none, as the timestamp of the record that
+// InheritTime returns the partition time, or 0 if there is none, as the timestamp of the tombstone that
 // is being decoded. The record then neither confirms nor contradicts the time of its predecessor.
 func (in *Input) InheritTime() moldau.Timestamp {
 	in.ownTime = moldau.NoTimestamp
+	if in.sorter != nil {
+		at, _ := in.sorter.tombstoneTime()
+		return at
+	}
 	return in.partitionTime()
 }
 
@@ -20,6 +24,10 @@ func (in *Input) ExtractTime(extract func(partitionTime moldau.Timestamp) moldau
 	at := extract(partitionTime)
 	if in.isPreviewed {
 		return at
+	}
+	isSortedTombstone := in.sorter != nil && in.raw.Value == nil
+	if isSortedTombstone && at == partitionTime && extractAgain(extract, at+1, at) == at+1 {
+		return in.InheritTime() // extract returns its argument
 	}
 	var confirmed moldau.Timestamp
 	if ordinary := in.clock.findProducer(ordinaryProducers); ordinary != nil {

@@ -13,10 +13,13 @@ import (
 // sortBuffer is a queue of input records in a store, ordered by event time and then by offset. A
 // record can be read once it is committed.
 type sortBuffer struct {
-	store  *Store
-	now    func() moldau.Timestamp // the wall clock
-	count  int64                   // of the records, including the uncommitted ones
-	newest *newestRows             // nil unless the source extracts timestamps
+	store *Store
+	now   func() moldau.Timestamp // the wall clock
+	count int64                   // of the records, including the uncommitted ones
+
+	// These index the rows by record key. They are nil unless the source extracts timestamps.
+	newest     *newestRows
+	tombstones *waitingTombstones
 
 	// The changes since the last commit.
 	added       []sortRow
@@ -59,33 +62,82 @@ func newSortBuffer(store *Store, now func() moldau.Timestamp) *sortBuffer {
 	return &sortBuffer{store: store, now: now, oldestAdded: maxTimestamp, skipped: noSortKey()}
 }
 
-// scan sets b.count and b.newest from the store.
+// scan sets b.count and the indexes from the store.
 func (b *sortBuffer) scan() error {
 	b.count = 0
 	var r record.Record
-	return b.store.Each(nil /* low */, nil /* high */, func(key, value []byte, _ moldau.Timestamp) (bool, error) {
-		if len(key) != len(sortKey{}) || !decodeSortedRecord(value, &r) {
+	var lastWithOwnTime moldau.Offset
+	err := b.store.Each(nil /* low */, nil /* high */, func(key, value []byte, _ moldau.Timestamp) (bool, error) {
+		bounds, isValid := decodeSortedRecord(value, &r)
+		if len(key) != len(sortKey{}) || !isValid {
 			return false, b.store.DecodeError(errInvalidSortRow)
 		}
 		b.count++
-		b.newest.add(r.Key, sortKey(key))
+		b.index(r.Key, sortKey(key), bounds)
+		if bounds == nil {
+			lastWithOwnTime = max(lastWithOwnTime, sortKey(key).offset())
+		}
 		return true, nil
 	})
+	if b.tombstones != nil {
+		b.tombstones.confirmBefore(lastWithOwnTime)
+	}
+	return err
+}
+
+func (b *sortBuffer) index(recordKey []byte, row sortKey, bounds *tombstoneBounds) {
+	switch {
+	case b.newest == nil:
+	case bounds == nil:
+		b.newest.add(recordKey, row)
+	default:
+		b.tombstones.add(recordKey, row, *bounds)
+	}
+}
+
+func (b *sortBuffer) unindex(recordKey []byte, row sortKey, bounds *tombstoneBounds) {
+	switch {
+	case b.newest == nil:
+	case bounds == nil:
+		b.newest.remove(recordKey, row)
+	default:
+		b.tombstones.remove(recordKey, row)
+	}
 }
 
 // sortRowOverhead estimates the memory of a row besides its value.
 const sortRowOverhead = 64
 
-// add copies r, whose event time is at, and returns the memory of the copy in bytes.
-func (b *sortBuffer) add(r *record.Record, at moldau.Timestamp) int {
-	row := sortRow{key: newSortKey(at, r.Offset), value: encodeSortedRecord(r)}
+// add copies r, whose event time is at, and returns the memory of the copy in bytes. bounds is nil
+// unless r is a tombstone that has inherited that time.
+func (b *sortBuffer) add(r *record.Record, at moldau.Timestamp, bounds *tombstoneBounds) int {
+	row := sortRow{key: newSortKey(at, r.Offset), value: encodeSortedRecord(r, bounds)}
 	b.added = append(b.added, row)
 	b.oldestAdded = min(b.oldestAdded, at)
-	b.newest.add(r.Key, row.key)
+	b.index(r.Key, row.key, bounds)
 	b.count++
 	size := sortRowOverhead + len(row.value)
 	b.store.TrackWriteOnce(size)
 	return size
+}
+
+// move gives a row an earlier key. The row must not be due before the next commit, which reloads the rows.
+func (b *sortBuffer) move(from, to sortKey) error {
+	for n, row := range slices.Backward(b.added) {
+		if row.key == from {
+			b.added[n].key = to
+			b.oldestAdded = min(b.oldestAdded, to.time())
+			return nil
+		}
+	}
+	value, _, found, err := b.store.Get(from[:], nil /* dst */)
+	if err != nil || !found {
+		return err
+	}
+	b.removed = append(b.removed, from)
+	b.added = append(b.added, sortRow{key: to, value: value})
+	b.oldestAdded = min(b.oldestAdded, to.time())
+	return nil
 }
 
 // oldest returns a lower bound on the times of the records, or maxTimestamp if there are none. It is
@@ -172,11 +224,12 @@ func (b *sortBuffer) take(last moldau.Timestamp, r *record.Record) (ok bool, err
 	b.from = newSortKey(row.key.time(), row.key.offset()+1)
 	b.taken = row.key
 	b.isTaken = true
-	if !decodeSortedRecord(row.value, r) {
+	bounds, isValid := decodeSortedRecord(row.value, r)
+	if !isValid {
 		return false, b.store.DecodeError(errInvalidSortRow)
 	}
 	r.Offset = row.key.offset()
-	b.newest.remove(r.Key, row.key)
+	b.unindex(r.Key, row.key, bounds)
 	return true, nil
 }
 
@@ -235,8 +288,8 @@ func (b *sortBuffer) Committed() {
 var errInvalidSortRow = errors.New("the row is not a buffered input record")
 
 // encodeSortedRecord returns the timestamp that r has in its topic, as a varint, and then a field for
-// its key, its value, and the key and the value of each header.
-func encodeSortedRecord(r *record.Record) []byte {
+// its key, its value, and the key and the value of each header. A last field has the bounds, if any.
+func encodeSortedRecord(r *record.Record, bounds *tombstoneBounds) []byte {
 	b := make([]byte, 0, 2*binary.MaxVarintLen64+len(r.Key)+len(r.Value))
 	b = binary.AppendVarint(b, int64(r.Timestamp))
 	b = appendSortField(b, r.Key)
@@ -245,7 +298,24 @@ func encodeSortedRecord(r *record.Record) []byte {
 		b = appendSortField(b, h.Key)
 		b = appendSortField(b, h.Value)
 	}
+	if bounds != nil {
+		b = binary.AppendVarint(b, tombstoneBoundsBytes)
+		b = binary.BigEndian.AppendUint64(b, uint64(bounds.earliest))
+		b = binary.BigEndian.AppendUint64(b, uint64(bounds.withoutOutlier))
+	}
 	return b
+}
+
+const tombstoneBoundsBytes = 16
+
+func decodeTombstoneBounds(field []byte) (_ *tombstoneBounds, isValid bool) {
+	if len(field) != tombstoneBoundsBytes {
+		return nil, false
+	}
+	return &tombstoneBounds{
+		earliest:       moldau.Timestamp(binary.BigEndian.Uint64(field)),
+		withoutOutlier: moldau.Timestamp(binary.BigEndian.Uint64(field[8:])),
+	}, true
 }
 
 // appendSortField appends the length of a field as a varint, or -1 for null, and its bytes.
@@ -257,11 +327,11 @@ func appendSortField(b, field []byte) []byte {
 	return append(b, field...)
 }
 
-// decodeSortedRecord reports whether b is valid. r then shares its memory.
-func decodeSortedRecord(b []byte, r *record.Record) bool {
+// decodeSortedRecord is the inverse of encodeSortedRecord. r shares the memory of b.
+func decodeSortedRecord(b []byte, r *record.Record) (_ *tombstoneBounds, isValid bool) {
 	timestamp, size := binary.Varint(b)
 	if size <= 0 {
-		return false
+		return nil, false
 	}
 	fields := sortFields{rest: b[size:]}
 	*r = record.Record{Timestamp: moldau.Timestamp(timestamp)}
@@ -269,10 +339,13 @@ func decodeSortedRecord(b []byte, r *record.Record) bool {
 	r.Value = fields.next()
 	for len(fields.rest) > 0 {
 		key := fields.next()
+		if len(fields.rest) == 0 {
+			return decodeTombstoneBounds(key)
+		}
 		value := fields.next()
 		r.Headers = append(r.Headers, moldau.Header{Key: key, Value: value})
 	}
-	return !fields.isInvalid
+	return nil, !fields.isInvalid
 }
 
 // sortFields reads what appendSortField has written.

@@ -13,17 +13,18 @@ func FuzzSortedRecord(f *testing.F) {
 		Timestamp: 5,
 		Value:     []byte{},
 		Headers:   []moldau.Header{{Key: []byte("trace")}},
-	})
+	}, &tombstoneBounds{earliest: 1, withoutOutlier: 2})
 	for end := range len(valid) + 1 {
 		f.Add(valid[:end])
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var first, second record.Record
-		if !decodeSortedRecord(b, &first) {
+		bounds, isValid := decodeSortedRecord(b, &first)
+		if !isValid {
 			return
 		}
-		isValid := decodeSortedRecord(encodeSortedRecord(&first), &second)
-		if !isValid || !reflect.DeepEqual(first, second) {
+		secondBounds, isValid := decodeSortedRecord(encodeSortedRecord(&first, bounds), &second)
+		if !isValid || !reflect.DeepEqual(first, second) || !reflect.DeepEqual(bounds, secondBounds) {
 			t.Errorf("%+v becomes %+v", first, second)
 		}
 	})

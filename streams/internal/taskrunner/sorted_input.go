@@ -108,6 +108,7 @@ func (t *Task) openSorter(p *inputPartition, committed entries) error {
 	s.buffer.count = int64(buffered)
 	if p.source.Flow.ExtractsTimestamps {
 		s.buffer.newest = newNewestRows()
+		s.buffer.tombstones = newWaitingTombstones()
 	} else if wasSorted { // otherwise a tool may have erased the count
 		return nil
 	}
@@ -133,7 +134,9 @@ func (t *Task) bufferRecords(limit int, n *int) error {
 				return err
 			}
 			if s.reader.ready {
-				s.bufferRecord()
+				if err := s.bufferRecord(); err != nil {
+					return fmt.Errorf("task %v: %w", t.ID, err)
+				}
 				hasRead = true
 				*n++
 			}
@@ -171,22 +174,31 @@ var errBehindSort = errors.New("SortInputs has already released later records, s
 	"pauses, set Config.MaxTimestampLead if timestamps are too far ahead, or use App.CatchUp instead of RunToEnd")
 
 // bufferRecord moves the decoded record of the reader into the store.
-func (s *sorter) bufferRecord() {
+func (s *sorter) bufferRecord() error {
 	t := s.task
 	in := s.reader
-	lastReleased := s.releaseTime - 1
-	if in.Time < lastReleased {
-		t.In = in
-		s.late.countOutOfOrder(errBehindSort)
-		t.In = nil
+	if err := s.correctTombstones(); err != nil {
+		return err
 	}
-	size := s.buffer.add(&in.raw, in.Time)
+	s.countIfLate(in.Time, errBehindSort)
+	size := s.buffer.add(&in.raw, in.Time, s.inheritedBounds())
 	s.chunkBytes += size
 	s.updateLastTime()
 	t.advanceSource(in)
 	t.lastInput = in
 	t.bufferedInRound++
 	in.advance()
+	return nil
+}
+
+// countIfLate counts a record that is buffered with the time at, if later ones were released.
+func (s *sorter) countIfLate(at moldau.Timestamp, explanation error) {
+	lastReleased := s.releaseTime - 1
+	if at < lastReleased {
+		s.task.In = s.reader
+		s.late.countOutOfOrder(explanation)
+		s.task.In = nil
+	}
 }
 
 // updateLastTime sets s.lastTime for the current record of the reader.

@@ -6,9 +6,9 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// With a timestamp extractor, a tombstone inherits the partition time. In a sorted partition that must
-// not be the highest timestamp so far. An outlier would delay all deletions, and even slight disorder
-// would move a deletion behind a record that creates its row again.
+// A timestamp extractor may derive a record's time from the partition time. In a sorted partition that must
+// not be the highest timestamp so far. An outlier would delay all such records, and even slight disorder
+// would move one behind a later record of its key. Tombstones have their own rule in sorted_tombstones.go.
 
 // partitionTime returns the time that the record which is being decoded inherits, or 0 if there is none.
 // In a sorted partition, it trails by the grace period, as far as that keeps the order of its key.
@@ -17,7 +17,7 @@ func (in *Input) partitionTime() moldau.Timestamp {
 	if s == nil {
 		return max(0, in.time)
 	}
-	ofKey := max(s.buffer.newest.timeOf(in.raw.Key), s.highestReleased())
+	ofKey := s.timeOfKey()
 	ordinary := in.clock.findProducer(ordinaryProducers)
 	if ordinary == nil {
 		return ofKey
@@ -30,6 +30,11 @@ func (in *Input) partitionTime() moldau.Timestamp {
 	return max(ofKey, reached-s.Grace)
 }
 
+// timeOfKey returns the lowest time at which the current record of the reader follows the rows of its key.
+func (s *sorter) timeOfKey() moldau.Timestamp {
+	return max(s.buffer.newest.timeOf(s.reader.raw.Key), s.highestReleased())
+}
+
 // highestReleased returns an upper bound on the times of the records that have left the store, except for
 // outliers that App.RunToEnd has released. In an idle partition, it can be within the grace period.
 func (s *sorter) highestReleased() moldau.Timestamp {
@@ -37,7 +42,7 @@ func (s *sorter) highestReleased() moldau.Timestamp {
 	return min(highest, s.releaseTime)
 }
 
-// newestRows has the last row of each record key in a sortBuffer. A nil one tracks nothing.
+// newestRows has the last row of each record key in a sortBuffer, apart from the waitingTombstones.
 type newestRows struct {
 	seed   maphash.Seed
 	byHash map[uint64]sortKey
@@ -48,7 +53,7 @@ func newNewestRows() *newestRows {
 }
 
 func (n *newestRows) add(recordKey []byte, row sortKey) {
-	if n == nil || recordKey == nil {
+	if recordKey == nil {
 		return
 	}
 	hash := maphash.Bytes(n.seed, recordKey)
@@ -58,9 +63,6 @@ func (n *newestRows) add(recordKey []byte, row sortKey) {
 }
 
 func (n *newestRows) remove(recordKey []byte, row sortKey) {
-	if n == nil {
-		return
-	}
 	hash := maphash.Bytes(n.seed, recordKey)
 	if n.byHash[hash] == row {
 		delete(n.byHash, hash)

@@ -1,0 +1,192 @@
+package taskrunner
+
+import (
+	"errors"
+	"hash/maphash"
+	"maps"
+	"slices"
+
+	"github.com/moldau/moldau"
+)
+
+// With a timestamp extractor, a tombstone inherits the time of its predecessor. While it waits in a
+// sortBuffer, two kinds of later records move it to an earlier time. See docs/adr/0098.
+//   - The next record with a time of its own shows that the predecessor was an outlier.
+//   - A record of its key, which the tombstone must not delete, has an earlier time.
+
+// tombstoneBounds says how far a tombstone may move. It is stored with the tombstone.
+type tombstoneBounds struct {
+	earliest       moldau.Timestamp // keeps it behind the earlier records of its key
+	withoutOutlier moldau.Timestamp // its time if it has inherited that of an outlier
+}
+
+// tombstoneTime returns the time that the current record of the reader has if it is such a tombstone.
+func (s *sorter) tombstoneTime() (moldau.Timestamp, tombstoneBounds) {
+	earliest := s.timeOfKey()
+	bounds := tombstoneBounds{earliest: earliest, withoutOutlier: earliest}
+	ordinary := s.reader.clock.findProducer(ordinaryProducers)
+	if ordinary == nil {
+		return earliest, bounds
+	}
+	bounds.withoutOutlier = max(earliest, min(ordinary.confirmed, ordinary.last))
+	return max(earliest, ordinary.confirmed, ordinary.last), bounds
+}
+
+// inheritedBounds returns nil unless the decoded record of the reader is a tombstone with the tombstoneTime.
+func (s *sorter) inheritedBounds() *tombstoneBounds {
+	in := s.reader
+	if in.raw.Value != nil || in.ownTime != moldau.NoTimestamp {
+		return nil
+	}
+	at, bounds := s.tombstoneTime()
+	if at != in.Time {
+		return nil
+	}
+	return &bounds
+}
+
+// correctTombstones moves the tombstones whose times the decoded record of the reader contradicts.
+func (s *sorter) correctTombstones() error {
+	in := s.reader
+	waiting := s.buffer.tombstones
+	if waiting == nil || len(waiting.byHash) == 0 {
+		return nil
+	}
+	if in.movesTime() {
+		if err := s.confirmTombstones(min(in.ownTime, in.clock.current.confirmed)); err != nil {
+			return err
+		}
+	}
+	if in.raw.Key == nil || in.raw.Value == nil {
+		return nil
+	}
+	for _, t := range waiting.after(in.raw.Key, newSortKey(in.Time, in.Offset)) {
+		if in.Time < t.earliest { // the record also precedes the deleted row
+			continue
+		}
+		if err := s.moveTombstone(t, in.Time); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// confirmTombstones compares the tombstones since the previous record with the time that the partition has reached.
+func (s *sorter) confirmTombstones(reached moldau.Timestamp) error {
+	for _, t := range s.buffer.tombstones.takeUnconfirmed() {
+		if t.row.time()-s.Grace <= reached {
+			continue
+		}
+		if err := s.moveTombstone(t, t.withoutOutlier); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+var errTombstoneBehindSort = errors.New("this record shows that an earlier tombstone has inherited too late a " +
+	"time, and SortInputs has released other records meanwhile; give tombstones a time of their own with " +
+	"WithRecordTimestampExtractor, or increase Config.IdleTimeout if a producer pauses")
+
+// moveTombstone gives t an earlier time, unless it is released already.
+func (s *sorter) moveTombstone(t *waitingTombstone, to moldau.Timestamp) error {
+	if to >= t.row.time() {
+		return nil
+	}
+	s.countIfLate(to, errTombstoneBehindSort)
+	if t.row.time() < s.releaseTime {
+		return nil
+	}
+	from := t.row
+	s.buffer.tombstones.move(t, to)
+	return s.buffer.move(from, t.row)
+}
+
+// waitingTombstones has the tombstones in a sortBuffer that have inherited their times.
+type waitingTombstones struct {
+	seed   maphash.Seed
+	byHash map[uint64][]*waitingTombstone // by record key, in the order of their rows
+	// unconfirmed has those that no record with a time of its own has followed.
+	unconfirmed map[moldau.Offset]*waitingTombstone
+}
+
+type waitingTombstone struct {
+	tombstoneBounds
+	row  sortKey
+	hash uint64
+}
+
+func newWaitingTombstones() *waitingTombstones {
+	return &waitingTombstones{
+		seed:        maphash.MakeSeed(),
+		byHash:      make(map[uint64][]*waitingTombstone),
+		unconfirmed: make(map[moldau.Offset]*waitingTombstone),
+	}
+}
+
+// search returns the position of row among the tombstones of a key.
+func (w *waitingTombstones) search(hash uint64, row sortKey) (at int, found bool) {
+	compare := func(t *waitingTombstone, row sortKey) int { return t.row.compare(row) }
+	return slices.BinarySearchFunc(w.byHash[hash], row, compare)
+}
+
+func (w *waitingTombstones) add(recordKey []byte, row sortKey, bounds tombstoneBounds) {
+	t := &waitingTombstone{tombstoneBounds: bounds, row: row, hash: maphash.Bytes(w.seed, recordKey)}
+	w.link(t)
+	w.unconfirmed[row.offset()] = t
+}
+
+func (w *waitingTombstones) remove(recordKey []byte, row sortKey) {
+	w.unlink(maphash.Bytes(w.seed, recordKey), row)
+	delete(w.unconfirmed, row.offset())
+}
+
+func (w *waitingTombstones) move(t *waitingTombstone, to moldau.Timestamp) {
+	w.unlink(t.hash, t.row)
+	t.row = newSortKey(to, t.row.offset())
+	w.link(t)
+}
+
+func (w *waitingTombstones) link(t *waitingTombstone) {
+	// A record is read twice if the offsets were moved back.
+	if at, found := w.search(t.hash, t.row); !found {
+		w.byHash[t.hash] = slices.Insert(w.byHash[t.hash], at, t)
+	}
+}
+
+func (w *waitingTombstones) unlink(hash uint64, row sortKey) {
+	ofKey := w.byHash[hash]
+	at, found := w.search(hash, row)
+	switch {
+	case !found:
+	case len(ofKey) == 1:
+		delete(w.byHash, hash)
+	case at == 0: // a release must not copy all tombstones of a hot key
+		w.byHash[hash] = ofKey[1:]
+	default:
+		w.byHash[hash] = slices.Delete(ofKey, at, at+1)
+	}
+}
+
+// after returns the tombstones of a key that would be released after row.
+func (w *waitingTombstones) after(recordKey []byte, row sortKey) []*waitingTombstone {
+	hash := maphash.Bytes(w.seed, recordKey)
+	at, _ := w.search(hash, row)
+	return slices.Clone(w.byHash[hash][at:])
+}
+
+// takeUnconfirmed empties w.unconfirmed, and returns its tombstones in the order of their offsets.
+func (w *waitingTombstones) takeUnconfirmed() (all []*waitingTombstone) {
+	if len(w.unconfirmed) == 0 {
+		return nil
+	}
+	for _, offset := range slices.Sorted(maps.Keys(w.unconfirmed)) {
+		all = append(all, w.unconfirmed[offset])
+	}
+	w.unconfirmed = make(map[moldau.Offset]*waitingTombstone)
+	return all
+}
+
+func (w *waitingTombstones) confirmBefore(end moldau.Offset) {
+	maps.DeleteFunc(w.unconfirmed, func(offset moldau.Offset, _ *waitingTombstone) bool { return offset < end })
+}
