@@ -166,3 +166,40 @@ func TestPausedDelayedStreamFollowsAnExpiringTable(t *testing.T) {
 	r.expectKeys("a")
 	r.expectLate(1)
 }
+
+// The table is ahead by more than its time to live, but no partition is ever idle.
+func TestActiveDelayedStreamDoesNotFollowAnExpiringTable(t *testing.T) {
+	t.Parallel()
+	grace := streams.Grace(2 * time.Minute)
+	nothing := func(s textStream) textStream { return s.Filter(func(_, _ string) bool { return false }) }
+	for name, delay := range map[string]func(in, other textStream) textStream{
+		"left join": func(in, _ textStream) textStream {
+			return streams.LeftJoin(in, nothing(in), streams.Within(2*time.Minute), keepWord)
+		},
+		"grace": func(in, other textStream) textStream {
+			return streams.LeftJoinTable(in, other.ToTable(streams.Versioned(time.Hour)), keepWord, grace)
+		},
+		"final": func(in, _ textStream) textStream {
+			counts := streams.CountWindows(byKey(in), streams.Tumbling(time.Minute), streams.EmitFinal())
+			toWord := func(w streams.Windowed[string], _ int64) (string, string) { return w.Key, w.Key }
+			return streams.Map(counts.ToStream(), toWord)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newTextRun(t, 1)
+			b := streams.NewBuilder()
+			other := textSource(b, "other")
+			table, _ := expiringRows(other)
+			writeFinalCounts(byKey(streams.JoinTable(delay(textSource(b, "in"), other), table, keepRow)))
+			r.put("other", 0, minute(0), "a")
+			r.start(1, build(t, b).Plan(), textConfig())
+			for m := 1; m <= 40; m++ {
+				r.put("other", 0, minute(100+m), "b")
+				r.putBacklog(m)
+				r.advance(idleTimeout / 2)
+			}
+			r.expectAll(29)
+			r.expectLate(0)
+		})
+	}
+}
