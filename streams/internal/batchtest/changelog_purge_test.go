@@ -61,3 +61,53 @@ func TestWindowChangelogIsPurged(t *testing.T) {
 		})
 	}
 }
+
+// One window is years ahead. It must survive the purges of the records around it.
+func TestFutureWindowDoesNotBlockThePurge(t *testing.T) {
+	t.Parallel()
+	type counts = streams.Table[streams.Windowed[string], int64]
+	for kind, count := range map[string]func(textStream) counts{
+		"windows": func(s textStream) counts {
+			windows := streams.Tumbling(time.Minute)
+			return streams.CountWindows(byKey(s), windows, streams.Materialized("n"), streams.EmitFinal())
+		},
+		"sessions": func(s textStream) counts {
+			sessions := streams.Session(time.Minute)
+			return streams.CountSessions(byKey(s), sessions, streams.Materialized("n"), streams.EmitFinal())
+		},
+	} {
+		for name, process := range map[string]func(textRun){
+			"live":         textRun.settle,
+			"bounded runs": func(r textRun) { r.runBounded(true /* keepOpen */) },
+			"crashes": func(r textRun) {
+				r.instances[0].crash(1 + r.Int32N(60))
+				r.instances[0].config.Engine = state.NewMemory()
+				r.expectRestart()
+			},
+		} {
+			t.Run(kind+"/"+name, func(t *testing.T) {
+				t.Parallel()
+				b := streams.NewBuilder()
+				format := func(w streams.Windowed[string], n int64) (string, string) { return w.Key, fmt.Sprint("a:", n) }
+				streams.Map(count(textSource(b, "in")).ToStream(), format).To("out")
+				r := newTextRun(t, 1)
+				r.start(1, build(t, b).Plan(), textConfig())
+				r.putBacklog(0, 5_000_000)
+				const rounds = 60
+				for n := 1; n <= rounds; n++ {
+					r.elapsed += time.Minute
+					r.putBacklog(10 * n)
+					process(r)
+				}
+				r.advance(time.Minute)
+				bounds, err := r.cluster.Bounds(t.Context(), []moldau.TopicPartition{{Topic: application + "-n-changelog"}})
+				r.must(err)
+				if log := bounds[0]; log.LogStart < log.HighWatermark*2/3 {
+					t.Errorf("the changelog has the offsets from %d to %d", log.LogStart, log.HighWatermark)
+				}
+				r.instances[0].config.Engine = state.NewMemory()
+				r.expectAll(2 + rounds)
+			})
+		}
+	}
+}

@@ -33,6 +33,7 @@ func (s *Store) NextPurgeOffset() moldau.Offset {
 	if s.changelog == nil || s.spec.TimeSuffixLen == 0 {
 		return 0
 	}
+	s.hasSoughtFutureRows = false
 	if n := len(s.prefixes); n == 0 || s.prefixes[n-1].latest < s.latest {
 		s.prefixes = append(s.prefixes, changelogPrefix{s.position, s.latest})
 	} else {

@@ -97,10 +97,10 @@ func (e *standbyExpiry) deleteWindows(s *Store, neededFrom moldau.Offset) {
 	}
 	// The times of the records below coveredFrom are unknown, so nothing is deleted while any
 	// remain.
-	if neededFrom < e.coveredFrom || earliest == maxTimestamp || earliest <= e.deletedBefore {
+	if neededFrom < e.coveredFrom || earliest == maxTimestamp || earliest == e.deletedBefore {
 		return
 	}
-	e.deletedBefore = earliest
+	e.deletedBefore = earliest // it moves back if the changelog had only rows of the future
 	// After the store's prefix, each key has its bucket: its time, or the time slice that contains
 	// it.
 	s.batch.DeleteRange(s.prefix, binary.BigEndian.AppendUint64(slices.Clone(s.prefix), s.bucketOf(earliest)))

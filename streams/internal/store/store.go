@@ -74,6 +74,8 @@ type Store struct {
 	prefixes []changelogPrefix // offsets below which it can be deleted once a timestamp has expired
 	start    moldau.Offset     // the changelog is needed from this offset, as of the last checkpoint
 	purged   moldau.Offset     // the deletion of the records below it has been requested
+	// hasSoughtFutureRows limits CopyFutureRows to one scan for each call of NextPurgeOffset.
+	hasSoughtFutureRows bool
 
 	loan   cacheLoan // the cache memory that the store lends to other stores
 	writes int       // to choose the values whose round trip through the serde is checked

@@ -62,6 +62,9 @@ func (w *Worker) commit() error {
 		return nil
 	}
 	begun := w.instance.now()
+	if err := w.copyFutureRows(); err != nil {
+		return err
+	}
 	if err := w.flushCaches(); err != nil {
 		return err
 	}

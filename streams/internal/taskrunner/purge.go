@@ -2,6 +2,7 @@ package taskrunner
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/cluster"
@@ -53,4 +54,26 @@ func (w *Worker) maybePurge() {
 	for in, end := range consumed {
 		in.purged = end
 	}
+}
+
+// copyFutureRows is the first step of a commit. If rows of the future block the purge of a changelog, it adds them
+// to the transaction. It stops after one store, to keep that small.
+func (w *Worker) copyFutureRows() error {
+	for _, t := range w.tasks {
+		eventTime := moldau.NoTimestamp
+		for _, c := range t.clocks {
+			eventTime = max(eventTime, *c.now+c.lag)
+		}
+		for _, s := range t.stores {
+			needsCommit, err := s.CopyFutureRows(eventTime, w.now)
+			if err != nil {
+				return fmt.Errorf("copy rows of the future to changelog %v: %w", s.Changelog(), err)
+			}
+			if needsCommit {
+				t.commitNeeded = true
+				return nil
+			}
+		}
+	}
+	return nil
 }
