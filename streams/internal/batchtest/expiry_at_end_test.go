@@ -59,3 +59,36 @@ func TestRunToEndDeletesExpiredRowsOfSortedInput(t *testing.T) {
 		})
 	}
 }
+
+// The windows close sooner after the newest record than the longest of them lasts.
+func TestRunToEndDeletesExpiredRowsBehindFinalWindows(t *testing.T) {
+	t.Parallel()
+	type counts = streams.Table[streams.Windowed[string], int64]
+	final := func(windows streams.Windows) func(textStream) counts {
+		return func(s textStream) counts { return streams.CountWindows(byKey(s), windows, streams.EmitFinal()) }
+	}
+	for name, count := range map[string]func(textStream) counts{
+		"days":       final(streams.Tumbling(24 * time.Hour)),
+		"zoned days": final(streams.Tumbling(24*time.Hour, streams.InZone(time.FixedZone("east", 3600)))),
+		"months":     final(streams.Months(1, streams.Grace(time.Hour))),
+		"sessions": func(s textStream) counts {
+			return streams.CountSessions(byKey(s), streams.Session(time.Hour), streams.EmitFinal())
+		},
+		"suppressed": func(s textStream) counts {
+			return streams.SuppressUntilWindowCloses(streams.CountWindows(byKey(s), streams.Months(1)))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newTextRun(t, 3)
+			b := streams.NewBuilder()
+			toWord := func(w streams.Windowed[string], _ int64) (string, string) { return w.Key, w.Key }
+			_, expired := expiringRows(streams.Map(count(textSource(b, "in").Repartition()).ToStream(), toWord))
+			expired.To("out")
+			r.put("in", 0, minute(110), "a")
+			r.put("in", 0, minute(110).Add(time.Millisecond), "c")
+			r.put("in", 0, minute(140), "b")
+			r.runToEnd(b)
+			r.expectKeys("a")
+		})
+	}
+}

@@ -386,9 +386,10 @@ func (t *Task) nextFlush(s *progressSnapshot, mayFlush func(*OperatorTime) bool)
 		// end is the time at which the operator has emitted all that it holds. Its clock, c.now,
 		// runs behind the timestamps by c.lag.
 		end := high - c.lag + c.CloseAfter(high)
-		if *c.now < end && isNext(c.OperatorTime) {
+		holdsExpiry := c.DelaysExpiry && c.emittedTo() < high
+		if (*c.now < end || holdsExpiry) && isNext(c.OperatorTime) {
 			first = c.Index
-			flush = func() error { return t.advanceClock(c, end) }
+			flush = func() error { return t.flushClock(c, end, high) }
 		}
 	}
 	// An alarm is a one-shot timer that drives the timers which a processor has set for its keys.
@@ -403,6 +404,17 @@ func (t *Task) nextFlush(s *progressSnapshot, mayFlush func(*OperatorTime) bool)
 		}
 	}
 	return flush
+}
+
+// flushClock advances c to end, at which its operator has emitted all records up to the time high.
+func (t *Task) flushClock(c *Clock, end, high moldau.Timestamp) error {
+	if err := t.advanceClock(c, end); err != nil {
+		return err
+	}
+	if c.DelaysExpiry {
+		c.flushedTo = high
+	}
+	return nil
 }
 
 // flushAlarm fires a stream-time alarm up to the last deadline that its operator has now. An

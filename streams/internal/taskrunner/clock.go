@@ -40,6 +40,9 @@ type Clock struct {
 	mayGetLoweredTimestamps bool
 	isNew                   bool // the offsets that the task started from had no entry for it
 	heldSources             heldSources
+	// flushedTo is the time up to which App.RunToEnd has made the operator emit everything, or NoTimestamp. The
+	// clock does not show that for windows that are shorter than MaxDelay allows, such as calendar months.
+	flushedTo moldau.Timestamp
 }
 
 // Clock creates the clock of the operator node, which is committed under name. Other versions of the
@@ -54,6 +57,7 @@ func (t *Task) Clock(node, name string, lag moldau.Timestamp) *Clock {
 		watermark:    watermark{time: moldau.NoTimestamp},
 		latest:       &t.worker.instance.poller.latest,
 		backlog:      backlog{from: maxTimestamp},
+		flushedTo:    moldau.NoTimestamp,
 	}
 	c.mayGetLoweredTimestamps = len(c.Processors) > 0 // the user's processors upstream
 	_, hasHigh := t.metadata[c.highEntry]
@@ -189,7 +193,12 @@ func (c *Clock) outputWatermark() moldau.Timestamp {
 	if *c.high == moldau.NoTimestamp && c.followsRecords() {
 		return c.backlog.from
 	}
-	return min(*c.now+c.lag-c.MaxDelay, c.backlog.from) // MaxDelay is how far its output may trail its input
+	return min(c.emittedTo(), c.backlog.from)
+}
+
+// emittedTo returns the time before which the operator holds no records, apart from its backlog.
+func (c *Clock) emittedTo() moldau.Timestamp {
+	return max(*c.now+c.lag-c.MaxDelay, c.flushedTo) // MaxDelay is how far its output may trail its input
 }
 
 // advanceClocks moves the clocks to their watermarks, upstream first. s has what all tasks of the
