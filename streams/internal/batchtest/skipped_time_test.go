@@ -79,3 +79,71 @@ func TestSkippedRecordsDoNotExpireRowsBeforeTheirLookups(t *testing.T) {
 	r.runToEnd(b)
 	r.expectForwarded("aa aa")
 }
+
+// startSkippingCounts starts an application whose source skips records and extracts the times of the others.
+func startSkippingCounts(t *testing.T, b *streams.Builder, partitions int32) textRun {
+	in := streams.Source[string, string](b, "in", serde.String, skippingSerde{serde.String})
+	writeFinalCounts(byKey(in.WithTimestampExtractor(minuteInValue)))
+	r := newTextRun(t, partitions)
+	r.start(1, build(t, b).Plan(), textConfig())
+	return r
+}
+
+func forSortedAndUnsorted(t *testing.T, test func(*testing.T, *streams.Builder)) {
+	t.Parallel()
+	t.Run("unsorted", func(t *testing.T) { test(t, streams.NewBuilder()) })
+	t.Run("sorted", func(t *testing.T) { test(t, streams.NewBuilder().SortInputs(0)) })
+}
+
+// Some polls find unread records, which might have confirmed the time of the last extracted one.
+func TestBusyPartitionOfSkippedRecordsIsIdle(t *testing.T) {
+	forSortedAndUnsorted(t, func(t *testing.T, b *streams.Builder) {
+		r := startSkippingCounts(t, b, 2)
+		r.putValues("in", "0 0")
+		r.elapsed += time.Minute
+		r.putValues("in", "1")
+		i := r.instances[0]
+		for m := 1; m < 10; m++ {
+			r.put("in", 1, minute(0), fmt.Sprint(m))
+			r.put("in", 0, minute(0), "skip")
+			r.must(i.runner.PollOnce(i.now()))
+			r.advance(idleTimeout / 2)
+		}
+		r.expectCounted(3 + 7)
+	})
+}
+
+// Each run finds a record after its end.
+func TestBusyPartitionOfSkippedRecordsIsIdleInBoundedRuns(t *testing.T) {
+	forSortedAndUnsorted(t, func(t *testing.T, b *streams.Builder) {
+		r := startSkippingCounts(t, b, 2)
+		i := r.instances[0]
+		for m := range 10 {
+			r.put("in", 1, minute(0), fmt.Sprint(m))
+			i.restartBounded(true /* keepOpen */)
+			i.stalledTopic = "in"
+			r.settle()
+			r.put("in", 0, minute(0), "skip")
+			i.stalledTopic = ""
+			r.settle()
+			r.elapsed += idleTimeout / 2
+		}
+		r.expectCounted(8)
+	})
+}
+
+func TestSkippedRecordsMakeNoExtractedTimeLate(t *testing.T) {
+	forSortedAndUnsorted(t, func(t *testing.T, b *streams.Builder) {
+		r := startSkippingCounts(t, b, 2)
+		for m := range 10 {
+			r.put("in", 1, minute(0), fmt.Sprint(100+m))
+			r.put("in", 0, minute(0), fmt.Sprint(m))
+			for range 3 {
+				r.put("in", 0, minute(500), "skip")
+				r.advance(idleTimeout / 4)
+			}
+		}
+		r.expectAll(20)
+		r.expectLate(0)
+	})
+}

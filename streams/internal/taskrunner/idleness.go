@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
 // A partition of an input topic is idle if it has had nothing to process for Config.IdleTimeout. It
@@ -26,7 +27,8 @@ func (s *progressSnapshot) markIdlePartitions(previous *progressSnapshot, config
 		}
 		p := s.partitions[id]
 		s.measureQuietTime(&p, before)
-		p.hasTimedOut = p.hasCaughtUp(before) && p.quiet >= config.IdleTimeout
+		isQuiet := p.hasCaughtUp(before) && p.quiet >= config.IdleTimeout
+		p.hasTimedOut = isQuiet || s.haveRunsOnlySkipped(p, config.IdleTimeout)
 		s.partitions[id] = p
 		activeTopics[id.Topic] = activeTopics[id.Topic] || !p.hasTimedOut
 	}
@@ -164,12 +166,21 @@ func (s *progressSnapshot) measureQuietTime(p *partitionProgress, before partiti
 	}
 }
 
+// haveRunsOnlySkipped reports whether bounded runs that span timeout have found records in p, and have skipped
+// them all. Such a partition may be so busy that more records follow the end of every run.
+func (s *progressSnapshot) haveRunsOnlySkipped(p partitionProgress, timeout time.Duration) bool {
+	emptySince, isEmpty := p.entries[emptySinceEntry]
+	hasRecordsAfterEnd := s.isAtRunEnd(p) && p.LastStable > p.run.end // and not just an open transaction
+	skippedFor := saturate.Millis(p.entries.get(activeAtEntry) - emptySince)
+	return isEmpty && hasRecordsAfterEnd && skippedFor >= timeout
+}
+
 // isUnchangedSince reports whether the partition has had no record to process since the previous
 // poll. Timestamps beyond futureThreshold, which is normally the wall clock, do not count as its
 // event time.
 func (p partitionProgress) isUnchangedSince(before partitionProgress, futureThreshold moldau.Timestamp) bool {
-	at, _ := p.eventTime(futureThreshold)
-	earlier, _ := before.eventTime(futureThreshold)
+	at, _ := p.timeOfReadRecords(futureThreshold)
+	earlier, _ := before.timeOfReadRecords(futureThreshold)
 	wasObserved := !before.quietSince.IsZero() && p.LeaderEpoch == before.LeaderEpoch
 	sameOffsets := p.HighWatermark == before.HighWatermark && p.offset == before.offset
 	// A sorted partition is read in step with the watermark. If its timeout began at the end of its

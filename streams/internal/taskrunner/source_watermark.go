@@ -73,11 +73,17 @@ type groupProgress struct {
 // eventTime returns the time of a partition of an input topic, without and with a jump by its last
 // record.
 func (p partitionProgress) eventTime(futureThreshold moldau.Timestamp) (at, jump moldau.Timestamp) {
-	times := committedTimes(p.entries, p.time)
-	if p.offset < p.LastStable { // the unread records will confirm the last one or not
-		at = min(times.confirmed, p.entries.sortLimit())
+	// Unread records will confirm the last one or not, unless the task has long been skipping them all.
+	if p.offset < p.LastStable && !p.hasTimedOut {
+		at = min(committedTimes(p.entries, p.time).confirmed, p.entries.sortLimit())
 		return at, at
 	}
+	return p.timeOfReadRecords(futureThreshold)
+}
+
+// timeOfReadRecords is like eventTime for a partition that has no further records.
+func (p partitionProgress) timeOfReadRecords(futureThreshold moldau.Timestamp) (at, jump moldau.Timestamp) {
+	times := committedTimes(p.entries, p.time)
 	// plausibleTime falls back to the confirmed time if the other one is in the future.
 	at = plausibleTime(times.confirmed, times.latest, futureThreshold)
 	return at, max(at, plausibleTime(times.confirmed, times.jump, futureThreshold))
