@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math"
-	"reflect"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
@@ -30,7 +29,7 @@ type Score interface {
 // rows stay in the top. The operator logs a warning when it misses a row's previous value.
 //
 // G needs a default serde. The result needs one from WithValueSerde or Builder.UseJSON. It needs
-// WithValueSerde if K or V is an interface whose serde is not JSON, because JSON loses dynamic types.
+// WithValueSerde if K or V has an interface and its serde is not JSON, because JSON loses dynamic types.
 func TopN[K, V any, G comparable, S Score](
 	t Table[K, V], n int, rank func(K, V) (G, S), opts ...TopNOption,
 ) Table[G, []KeyValue[K, V]] {
@@ -183,15 +182,9 @@ func (t *topN[G, K, V]) rejectLossyDefaultSerde(store string) {
 	b.deferUntilBuild(func() {
 		if *t.result.values == nil {
 			b.addError("JSON would lose the dynamic types of the rows in store %s: rank a table whose keys and "+
-				"values are not interfaces, or call WithValueSerde on the top", store)
+				"values have no interfaces, or call WithValueSerde on the top", store)
 		}
 	})
-}
-
-// keepsDynamicTypes reports whether T is an interface whose serde is not JSON, such as a registry.Union.
-func keepsDynamicTypes[T any](s serde.Serde[T]) bool {
-	_, isJSON := s.(typeChecker)
-	return reflect.TypeFor[T]().Kind() == reflect.Interface && !isJSON
 }
 
 // hideExpiredRows makes lookups read the top from the ranking, whose entries have the timestamps of the

@@ -1,8 +1,11 @@
 package streams
 
 import (
+	"encoding"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 
 	"github.com/moldau/moldau/streams/internal/deepcopy"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
@@ -22,6 +25,38 @@ func checkSerdeType[T any](s serde.Serde[T], key bool) error {
 		return s.CheckType(key)
 	}
 	return nil
+}
+
+// keepsDynamicTypes reports whether T has an interface and s is not JSON, as with a registry.Union.
+func keepsDynamicTypes[T any](s serde.Serde[T]) bool {
+	_, isJSON := s.(typeChecker)
+	return !isJSON && hasInterfaceInJSON(reflect.TypeFor[T](), make(map[reflect.Type]bool))
+}
+
+// hasInterfaceInJSON reports whether encoding/json would decode a part of t into an interface. seen ends the
+// recursion of a recursive type.
+func hasInterfaceInJSON(t reflect.Type, seen map[reflect.Type]bool) bool {
+	if seen[t] {
+		return false
+	}
+	seen[t] = true
+	if implements[json.Unmarshaler](t) || implements[encoding.TextUnmarshaler](t) {
+		// Opt and Windowed decode their first field as usual.
+		isWrapper := t.Kind() == reflect.Struct && t.PkgPath() == reflect.TypeFor[Opt[any]]().PkgPath()
+		return isWrapper && hasInterfaceInJSON(t.Field(0).Type, seen)
+	}
+	switch t.Kind() {
+	case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
+		return hasInterfaceInJSON(t.Elem(), seen)
+	case reflect.Struct:
+		for f := range t.Fields() {
+			isEncoded := (f.IsExported() || f.Anonymous) && f.Tag.Get("json") != "-"
+			if isEncoded && hasInterfaceInJSON(f.Type, seen) {
+				return true
+			}
+		}
+	}
+	return t.Kind() == reflect.Interface
 }
 
 // verifyingSerde is the value serde of a store. It checks that values survive a round trip.

@@ -45,3 +45,44 @@ func TestTopOfInterfacesNeedsASerde(t *testing.T) {
 		}
 	}
 }
+
+// customSerde stands for a serde that is not JSON.
+type customSerde[T any] struct{ serde.Serde[T] }
+
+func buildTopOf[V any]() error {
+	b := streams.NewBuilder().UseJSON()
+	rows := streams.TableSource[string, V](b, "in", serde.String, customSerde[V]{serde.JSON[V]()})
+	streams.TopN(rows, 1, func(string, V) (string, int64) { return "all", 0 }).ToStream().To("out")
+	_, err := b.Build()
+	return err
+}
+
+type selfDecodingRow struct{ Event any }
+
+func (*selfDecodingRow) UnmarshalJSON([]byte) error { return nil }
+
+func TestTopOfNestedInterfacesNeedsASerde(t *testing.T) {
+	t.Parallel()
+	type envelope struct{ Event any }
+	type list struct {
+		Next    *list
+		Ignored any `json:"-"`
+	}
+	for name, c := range map[string]struct {
+		err        error
+		isRejected bool
+	}{
+		"field":         {err: buildTopOf[*envelope](), isRejected: true},
+		"embedded":      {err: buildTopOf[struct{ envelope }](), isRejected: true},
+		"collections":   {err: buildTopOf[map[string][]any](), isRejected: true},
+		"optional":      {err: buildTopOf[streams.Opt[any]](), isRejected: true},
+		"windowed":      {err: buildTopOf[streams.Windowed[any]](), isRejected: true},
+		"concrete":      {err: buildTopOf[streams.Windowed[streams.Opt[string]]]()},
+		"recursive":     {err: buildTopOf[list]()},
+		"self-decoding": {err: buildTopOf[selfDecodingRow]()},
+	} {
+		if c.isRejected != (c.err != nil) {
+			t.Errorf("%s: Build returned %v", name, c.err)
+		}
+	}
+}
