@@ -19,7 +19,6 @@ import (
 //  2. Each change gets the next number of its key.
 //  3. A change that returns replaces the row. If it has the last number, it removes the row instead.
 //
-// A count of the changes would stay wrong after a crash without transactions, which can repeat some.
 // The store is empty whenever the detour is, so an existing application can start with both empty.
 type tableDetour[K, V any] struct {
 	name  string // starts the names of its topic and its store

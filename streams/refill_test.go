@@ -149,14 +149,10 @@ func testInterruptedRefill(t *testing.T, s *testApp) {
 	intact := s.config.Engine
 	s.cluster.DeleteTopic(rowsChangelog.Topic)
 	s.restart()
-	commits := 0
 	s.cluster.Fail = func(request string, done bool) error {
 		if request == "EndTxn" && done {
-			commits++
-			if commits == 2 {
-				s.kill()
-				return errors.New("killed")
-			}
+			s.kill()
+			return errors.New("killed")
 		}
 		return nil
 	}

@@ -88,7 +88,7 @@ func (p *pendingUpdates) add(key []byte, at moldau.Timestamp, replaced string) e
 		if err != nil {
 			return err
 		}
-		if !last.present { // without transactions, a restore may find only some rows of a commit
+		if !last.present { // after a partial commit of an earlier build
 			continue
 		}
 		if last.time < at {
@@ -121,7 +121,7 @@ func (p *pendingUpdates) advance(key []byte, to moldau.Timestamp) (replaced stri
 		}
 		step, value := cutStep(row.value)
 		isHidden := row.time > to || p.task.HidesViewUpdate(p.name, step)
-		// Without transactions, a restore may find only some rows of a commit.
+		// A row is absent only after a partial commit of an earlier build.
 		if row.present && isHidden {
 			replaced = value
 			break

@@ -119,11 +119,14 @@ func TestPurge(t *testing.T) {
 }
 
 // TestAtLeastOnce kills the instance at each request in turn, without transactions. No word may be
-// lost, and the changelog must match the output.
+// lost.
 func TestAtLeastOnce(t *testing.T) {
 	t.Parallel()
 	for failAt := 0; ; failAt++ {
-		s := newTestApp(t, wordCount(), 2, "lines", "words")
+		b := NewBuilder()
+		words := FlatMapValues(stringSource(b, "lines"), strings.FieldsSeq)
+		SelectKey(words, func(_, word string) string { return word }).Repartition().To("words")
+		s := newTestApp(t, b, 2, "lines", "words")
 		s.config.ExactlyOnce = false
 		s.restart()
 		s.sendText()
@@ -142,14 +145,17 @@ func TestAtLeastOnce(t *testing.T) {
 		s.restart()
 		s.sendText()
 		s.processAll()
-		out := latestValues(s.read("words"))
-		for word, want := range expectedCounts(2) {
-			if out[word] < want {
-				t.Fatalf("killed at request %d: count of %s is %q, want at least %q", failAt, word, out[word], want)
-			}
+		missing := make(map[string]int)
+		for word := range strings.FieldsSeq(strings.Join(text, " ")) {
+			missing[word] += 2
 		}
-		if changelog := latestValues(s.read("app-counts-changelog")); !maps.Equal(changelog, out) {
-			t.Fatalf("killed at request %d: the changelog has %q, the output %q", failAt, changelog, out)
+		for _, r := range s.read("words") {
+			missing[string(r.Value)]--
+		}
+		for word, n := range missing {
+			if n > 0 {
+				t.Fatalf("killed at request %d: %s is lost %d times", failAt, word, n)
+			}
 		}
 	}
 }

@@ -210,6 +210,7 @@ func TestDetourAtLeastOnce(t *testing.T) {
 				i.config.ExactlyOnce = false
 			}
 			r.restartWithArrivalOrder(false)
+			r.settle() // earlier versions committed a checkpoint before they processed anything
 			repeated, fresh := in.input[:200], in.input[200:]
 			for part := range slices.Chunk(repeated, 50) {
 				for _, e := range part {

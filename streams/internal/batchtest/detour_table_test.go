@@ -224,6 +224,7 @@ func TestTableDetourWithoutTransactions(t *testing.T) {
 			i.config.ExactlyOnce = false
 			i.restart()
 		}
+		r.settle() // earlier versions committed a checkpoint before they processed anything
 		for part := range slices.Chunk(in.input, 3) {
 			for _, e := range part {
 				r.send(e)

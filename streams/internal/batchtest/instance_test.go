@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/offsetmeta"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/cluster/memory"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
@@ -96,7 +98,22 @@ func (i *instance) CommitOffsets(
 	if i.losesCommits.Load() {
 		return nil
 	}
+	if t.ID == "" {
+		offsets = withoutTransactionMarks(offsets)
+	}
 	return i.Cluster.CommitOffsets(ctx, t, i.member, offsets)
+}
+
+// withoutTransactionMarks gives offsets the checkpoints that earlier versions committed without a transaction.
+func withoutTransactionMarks(offsets []cluster.Offset) []cluster.Offset {
+	startEntry := regexp.MustCompile("(" + regexp.QuoteMeta(offsetmeta.CheckpointPrefix) + "~[0-9a-f]{16})x")
+	offsets = slices.Clone(offsets)
+	for n, o := range offsets {
+		if metadata := offsetmeta.Decode(o.Metadata); startEntry.Match(metadata) {
+			offsets[n].Metadata = offsetmeta.Encode(startEntry.ReplaceAll(metadata, []byte("${1}-")))
+		}
+	}
+	return offsets
 }
 
 func (i *instance) AllOffsets(ctx context.Context, group string) ([]cluster.Offset, error) {

@@ -256,7 +256,7 @@ func TestInterruptedRestore(t *testing.T) {
 	}
 }
 
-// Without transactions, a record that is read again must not be dropped because the state already
+// With AtLeastOnce, a record that is read again must not be dropped because the state already
 // has it (KAFKA-12508).
 func TestAtLeastOnceLosesNoFirstRecord(t *testing.T) {
 	t.Parallel()
@@ -266,7 +266,7 @@ func TestAtLeastOnceLosesNoFirstRecord(t *testing.T) {
 	for steps := int32(1); steps < 40; steps++ {
 		r := newTextRun(t, 1)
 		config := textConfig()
-		config.ExactlyOnce = false
+		config.ExactlyOnce = plan.NeedsTransactions()
 		r.start(1, plan, config)
 		r.put("in", 0, minute(0), "a")
 		i := r.instances[0]

@@ -408,6 +408,9 @@ func TestCrashIsNoRestore(t *testing.T) {
 				r := newTextRun(t, 2)
 				r.start(1, plan, config)
 				i := r.instances[0]
+				if !exactlyOnce {
+					r.settle() // earlier versions committed a checkpoint before they processed anything
+				}
 				r.putInEachPartition()
 				i.crash(1 + steps)
 				r.expectRestart()

@@ -158,10 +158,10 @@ func TestChangelogIsTrimmedDuringItsRefill(t *testing.T) {
 	r.expectRestored(trimmedRows, 0)
 }
 
-// Without transactions, only an offset commit tells an idle task that it has moved.
+// The first commit moves the position of the store past the deleted records.
 func TestIdleTaskCommitsBeforeItRefills(t *testing.T) {
 	t.Parallel()
-	r := startTrimmedRun(t, false /* exactlyOnce */)
+	r := startTrimmedRun(t, true /* exactlyOnce */)
 	var hasCommitted atomic.Bool
 	r.cluster.Fail = func(request string, _ bool) error {
 		if strings.HasSuffix(request, "OffsetCommit") {

@@ -23,8 +23,8 @@ import (
 //   - The first is named by the hash of the store's name and the hashes of its format. Its value is
 //     the changelog's end.
 //   - The second is named by "~", the hash of the store's name, the hash of the last record, and
-//     "x" if the commit was a transaction or else "-". Its value is the changelog's start. Earlier
-//     versions lack this entry.
+//     "x". Its value is the changelog's start. Earlier versions lack this entry, or have "-" instead
+//     of "x" if they committed without a transaction.
 //   - The third is named by "@" and the hash of the store's name. Its value has the generation in
 //     its upper 32 bits, and the hash of the changelog's topic ID in the others. Earlier versions
 //     lack this entry, and a task omits it if the metadata has no room.
@@ -103,11 +103,7 @@ func (s *Store) Checkpoint() ([3]CommittedEntry, error) {
 		s.last = s.recent.take(s.changelog.End())
 	}
 	s.dropExpiredPrefixes() // advances s.start past the records whose entries have all expired
-	mode := "-"
-	if s.manager.config.ExactlyOnce {
-		mode = "x"
-	}
-	names := s.spec.entryNames(s.last.hash, mode)
+	names := s.spec.entryNames(s.last.hash)
 	return [3]CommittedEntry{
 		{Name: names[0], Value: int64(s.last.end)},
 		{Name: names[1], Value: int64(s.start)},
@@ -115,13 +111,13 @@ func (s *Store) Checkpoint() ([3]CommittedEntry, error) {
 	}, nil
 }
 
-func (s *Spec) entryNames(lastHash uint32, mode string) []string {
+func (s *Spec) entryNames(lastHash uint32) []string {
 	ofEnd, ofStart, ofTopic := s.entryPrefixes()
-	return []string{ofEnd + s.Format.hashes(), fmt.Sprintf("%s%08x%s", ofStart, lastHash, mode), ofTopic}
+	return []string{ofEnd + s.Format.hashes(), fmt.Sprintf("%s%08xx", ofStart, lastHash), ofTopic}
 }
 
 // EntryNames returns names that take as much room in the metadata as those of any checkpoint of the store.
-func (s *Spec) EntryNames() []string { return s.entryNames(0 /* lastHash */, "-") }
+func (s *Spec) EntryNames() []string { return s.entryNames(0 /* lastHash */) }
 
 // NeedsCheckpoint reports whether the changelog was written since the last call of Checkpoint.
 func (s *Store) NeedsCheckpoint() bool { return s.recent.isSet }
@@ -197,8 +193,8 @@ func (s *Store) checkChangelog(ctx context.Context, c checkpoint, bounds cluster
 		return err
 	}
 	// Compaction removes the last record only if it is a tombstone, or if a later record has its
-	// key.
-	mayBeCompacted := c.last.isTombstone() || !s.expectsNoLaterRecords(c)
+	// key. Only the failed commit of an earlier version, without a transaction, leaves such a record.
+	mayBeCompacted := c.last.isTombstone() || !c.transactional
 	if found == anchorReplaced || (found == anchorCompacted && !mayBeCompacted) {
 		return s.lostStateError("it no longer has the record that was committed at offset %d", c.last.end-1)
 	}
@@ -213,12 +209,6 @@ func (s *Store) checkFormat(c checkpoint) error {
 		return s.IncompatibleError(err)
 	}
 	return nil
-}
-
-// expectsNoLaterRecords reports whether the changelog must end with the last record of c. Without
-// transactions, a failed commit leaves its records behind.
-func (s *Store) expectsNoLaterRecords(c checkpoint) bool {
-	return c.transactional && s.manager.config.ExactlyOnce
 }
 
 // isAheadOf reports whether the restore has found updates that the transaction of c does not include.
@@ -239,11 +229,6 @@ func (s *Store) checkRestored(c checkpoint) error {
 			"store", s.spec.Name, "changelog", s.Changelog())
 	}
 	if !s.isAheadOf(c) {
-		return nil
-	}
-	if !s.expectsNoLaterRecords(c) { // the first commit without a transaction may have failed
-		s.manager.config.Logger.Warn("older offsets may have been restored, because the changelog is ahead of them",
-			"store", s.spec.Name, "changelog", s.Changelog())
 		return nil
 	}
 	return Mismatch(s.manager.config.Application, "store %s is ahead of the input offsets: changelog %v has "+

@@ -55,7 +55,6 @@ type Config struct {
 
 	Application    string // for the remedies in errors
 	ChangelogTopic func(store string) string
-	ExactlyOnce    bool
 	CacheBytes     int64 // memory for the cached committed entries of all stores
 	VerifySerdes   bool  // decode and compare every value that is written, not only a sample
 }

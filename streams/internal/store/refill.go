@@ -120,7 +120,7 @@ func (s *Store) NeedsRefill() bool { return s.refill != nil }
 // HasLostRecords is like NeedsRefill, but is false if the refill only empties the store.
 func (s *Store) HasLostRecords() bool { return s.refill != nil && !s.refill.discards }
 
-// Refill writes all rows of an open store to its changelog. It calls commit at the start, at
+// Refill writes all rows of an open store to its changelog. It calls commit at
 // intervals and at the end. commit must flush the producer, and commit its records with the task's
 // old offsets and checkpoint. The changelog thus counts as incomplete until the task commits a new
 // checkpoint.
@@ -129,11 +129,6 @@ func (s *Store) HasLostRecords() bool { return s.refill != nil && !s.refill.disc
 func (s *Store) Refill(streamTime moldau.Timestamp, commit func() error) error {
 	r := s.refill
 	logger := s.manager.config.Logger.With("store", s.spec.Name, "changelog", s.Changelog())
-	// The group rejects this commit if the task has moved. Without transactions, nothing else keeps
-	// a former owner from writing old rows.
-	if err := commit(); err != nil {
-		return err
-	}
 	if r.discards {
 		logger.Info("emptying a store that has missed updates while the topology did not have it")
 	} else {

@@ -27,8 +27,6 @@ type fixture struct {
 	outdated  []CommittedEntry // of an input that was removed and added back
 	rebuilds  atomic.Int64
 	warnings  strings.Builder
-
-	exactlyOnce bool // of the stores; the producer has no transactions
 }
 
 var changelog = moldau.TopicPartition{Topic: "rows"}
@@ -54,7 +52,6 @@ func (f *fixture) newStore(engine state.Engine) *Store {
 		Cluster:        f.cluster,
 		Engine:         engine,
 		Observer:       f,
-		ExactlyOnce:    f.exactlyOnce,
 		Clock:          env.Real().Clock,
 		Logger:         slog.New(slog.NewTextHandler(&f.warnings, &slog.HandlerOptions{Level: slog.LevelWarn})),
 		ChangelogTopic: func(name string) string { return name },
@@ -211,7 +208,6 @@ func TestStandbyThatMissedATombstoneIsRebuilt(t *testing.T) {
 func TestPurgedChangelogIsNoMismatch(t *testing.T) {
 	for _, keepsCheckpoint := range []bool{true, false} {
 		f := newFixture(t)
-		f.exactlyOnce = true
 		first := state.NewMemory()
 		f.commit(first, "a", "b")
 		f.committed[1].Value = 2 // the start, once both rows have expired

@@ -16,10 +16,7 @@ import (
 // Resuming is only safe if the rest of the changelog still has every later update. If a tombstone
 // has been removed, for example, the deleted entry would stay in the store forever (ST-P14).
 func (s *Store) staleReason(log cluster.Bounds, topic cluster.Description, now moldau.Timestamp) string {
-	marker := moldau.Offset(0) // a transaction marker follows the last record
-	if s.manager.config.ExactlyOnce {
-		marker = 1
-	}
+	const marker = 1 // a transaction marker follows the last record
 	age := saturate.Millis(now - s.caughtUpAt)
 	switch {
 	case s.position == 0:

@@ -50,12 +50,10 @@ func (s *Store) ContinueRefill(streamTime, now moldau.Timestamp) error {
 	if !s.pending.IsEmpty() {
 		return nil
 	}
-	// The first commit has no rows. The group rejects it if the task has moved. Without transactions,
-	// nothing else keeps an idle former owner from writing old rows.
+	// The first commit has no rows. The marker after the store's last record may be deleted too. The position must
+	// pass it first, or the rows could not resume after a crash between the next commit and the write to the engine.
 	if !s.trimmed.hasBegun {
 		s.trimmed.hasBegun = true
-		// The marker after the store's last record may be deleted too. The position must pass it first,
-		// or the rows could not resume after a crash between the next commit and the write to the engine.
 		s.setPosition(max(s.position, s.trimmed.start))
 		return nil
 	}

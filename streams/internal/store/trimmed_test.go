@@ -163,7 +163,6 @@ func TestWaitingStandbyBacksOff(t *testing.T) {
 func TestRestartedOwnerRefillsWhileItRuns(t *testing.T) {
 	for _, hasLaterRecords := range []bool{false, true} {
 		f := newFixture(t)
-		f.exactlyOnce = true
 		owner := state.NewMemory()
 		f.commit(owner, "a", "b", "c")
 		f.deleteRecordsBefore(2)
@@ -179,4 +178,22 @@ func TestRestartedOwnerRefillsWhileItRuns(t *testing.T) {
 		f.refill(owner)
 		f.expectRestored(state.NewMemory(), "abc")
 	}
+}
+
+// For a while, the changelog has only the copy of a row of the future.
+func TestStandbyDeletesWindowsAfterAFutureRow(t *testing.T) {
+	f := newFixture(t)
+	f.spec.TimeSuffixLen = 8
+	owner := state.NewMemory()
+	standby, poll := f.newStandby(state.NewMemory())
+	const future = 1 << 50
+	for _, at := range []uint64{future, 1000, future, 2000} {
+		f.commit(owner, string(binary.BigEndian.AppendUint64([]byte("k"), at)))
+		poll()
+		poll()
+	}
+	f.committed[1].Value = 2 // the start, once the row at 1000 has expired
+	f.deleteRecordsBefore(2)
+	poll()
+	f.expectRowCount(standby.Store, 2)
 }

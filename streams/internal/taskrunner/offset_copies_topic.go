@@ -31,7 +31,7 @@ func (i *Instance) prepareOffsetCopies(ctx context.Context) error {
 	limited, cancel := context.WithTimeout(ctx, copiesSetupTimeout)
 	defer cancel()
 	topic := i.offsetCopies.partition.Topic
-	// A topic that exists is used in any case, because an earlier run may have been without transactions.
+	// A topic that exists is used in any case, because an earlier version may have run without transactions.
 	count, err := i.fetchPartitionCount(limited, topic)
 	if count == 0 && !i.needsOffsetCopies() {
 		return ctx.Err()

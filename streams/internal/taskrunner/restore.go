@@ -144,12 +144,6 @@ func (w *Worker) openRestored() error {
 			return err
 		}
 	}
-	needsFirstCheckpoint := func(t *Task) bool { return t.checkpoint.isFirst }
-	// A new task commits its offsets before it processes anything. Without transactions, a crash
-	// during its first commit could otherwise leave state without offsets.
-	if !w.instance.config.ExactlyOnce && slices.ContainsFunc(tasks, needsFirstCheckpoint) {
-		return w.commit()
-	}
 	return nil
 }
 

@@ -29,7 +29,6 @@ func (i *Instance) newStoreManager() *store.Manager {
 		Logger:         i.config.Logger,
 		Application:    i.config.Application,
 		ChangelogTopic: i.changelog,
-		ExactlyOnce:    i.config.ExactlyOnce,
 		CacheBytes:     i.config.CacheBytes,
 		VerifySerdes:   i.config.VerifySerdes,
 	})
