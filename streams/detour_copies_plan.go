@@ -28,12 +28,20 @@ func (g *flowGraph) describeCopiesOfDetours() {
 		for _, source := range g.sourcesOnPathsOfCopies(detour) {
 			copies := g.flows[source]
 			copies.CopyOf = append(copies.CopyOf, flow)
+			writers := ancestorsInTask(g.otherEndOfTopic(source, sinkNode)...)
 			// A copy that reached state before the time of its cause would delay all later results.
-			if len(behindState) > 0 || hasProcessor(ancestorsInTask(g.otherEndOfTopic(source, sinkNode)...)) {
+			if len(behindState) > 0 || slices.ContainsFunc(writers, (*node).mayLowerTimestamps) {
 				copies.HasRetimedCopies = true
 			}
 		}
 	}
+}
+
+// mayLowerTimestamps reports whether a result of n can be older than its record, as the tombstone of
+// an extended session is.
+func (n *node) mayLowerTimestamps() bool {
+	hasVariableWindows := n.aggregatesWindows() && n.hasInclusiveEnd
+	return n.isUserProcessor || hasVariableWindows
 }
 
 // addCausesStores gives sub, which consists of nodes, a store for each topic that it writes from

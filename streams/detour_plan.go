@@ -157,7 +157,7 @@ func (g *flowGraph) whyImpossible(d *detour) string {
 	if g.separatesUpdatesFromLookup(d) {
 		return "the input of " + d.to.name + " has the updates of an expiring or suppressed table, and looks it up"
 	}
-	if d.to.sideStore != nil {
+	if len(d.to.sideStores) > 0 {
 		if reader := g.readerAheadOfJoin(d.to); reader != nil {
 			return reader.name + " needs a table to agree with its join" + joinCopyRemedy(d.from)
 		}

@@ -8,8 +8,8 @@ import "slices"
 // detour. The writers of those stores may run ahead of n.
 func (n *node) storesBehindDetours() (stores []*storeSpec) {
 	for _, side := range ancestorsInTask(n.otherSide) {
-		if side.sideStore != nil && side.parents[0].isDetour() {
-			stores = append(stores, side.sideStore)
+		if len(side.sideStores) > 0 && side.parents[0].isDetour() {
+			stores = append(stores, side.sideStores...)
 		}
 	}
 	return stores
@@ -28,7 +28,16 @@ func (g *flowGraph) joinsOwnResults(side *node) bool {
 // the join, but that would see the changes in the detour. It returns nil if there is none.
 func (g *flowGraph) readerAheadOfJoin(side *node) *node {
 	results := g.downstream(side)
-	for _, n := range usersOf(side.sideStore, g.nodes) {
+	isOfTable := func(s *storeSpec) bool { return slices.Contains(side.sideStores, s) }
+	for _, n := range g.nodes {
+		// A clock waits only for the lookups in the tables that it reaches without a topic.
+		looksUpResults := sharesNode(g.tablesLookedUpBy(n), descendantsInTask(side))
+		if looksUpResults && side.hasTableWithClock() {
+			return n
+		}
+		if !slices.ContainsFunc(n.stores, isOfTable) {
+			continue
+		}
 		// A further table join reads the rows that this one has received. A lookup gets views of
 		// both sides, or else keeps the table from running ahead.
 		handlesDetour := n.otherSide != nil || g.isStreamTableJoin(n)
@@ -38,4 +47,13 @@ func (g *flowGraph) readerAheadOfJoin(side *node) *node {
 		}
 	}
 	return nil
+}
+
+// hasTableWithClock reports whether event time alone can change the table of the join side n.
+func (n *node) hasTableWithClock() bool {
+	hasWindows := slices.ContainsFunc(n.sideStores, func(s *storeSpec) bool { return s.timeSuffixSize > 0 })
+	return hasWindows || slices.ContainsFunc(ancestorsInTask(n), func(table *node) bool {
+		hasExpiringRows := table.deletesExpiredRows || table.trackExpiry != nil
+		return hasExpiringRows || (table.isTable && table.emitsByClock())
+	})
 }

@@ -190,7 +190,11 @@ type lateCountingReader[K, V any] struct {
 }
 
 func (r lateCountingReader[K, V]) countIfLate() {
-	if *r.readTime != moldau.NoTimestamp && *r.readTime < *r.highestDeletedExpiry {
+	deletedUntil := *r.highestDeletedExpiry
+	if viewTime, ok := r.late.viewTime.Get(); ok { // the view hides all later deletions
+		deletedUntil = min(deletedUntil, viewTime)
+	}
+	if *r.readTime != moldau.NoTimestamp && *r.readTime < deletedUntil {
 		r.late.count(r.operator, *r.readTime)
 	}
 }

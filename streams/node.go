@@ -109,13 +109,13 @@ type node struct {
 	// read only after a commit, so to keep timestamp order each direct record would wait for one.
 	// With a detour, the task writes both topics without waiting, and merges them when it reads
 	// them back.
-	offeredDetours       []*detour  // for its inputs; Build adds those that are needed
-	parentsBeforeDetours []*node    // nil unless Build has added one of those
-	detourFrom           []*node    // for the source of a detour, the nodes whose records it continues
-	otherSide            *node      // for a side of a table join, the other one, unless an update reaches both
-	sideStore            *storeSpec // for such a side that offers a detour, the store of its own table
-	addedStores          []string   // those that Build adds outside the graph, for Describe
-	turnCause            string     // for a source that still takes turns, why it does
+	offeredDetours       []*detour    // for its inputs; Build adds those that are needed
+	parentsBeforeDetours []*node      // nil unless Build has added one of those
+	detourFrom           []*node      // for the source of a detour, the nodes whose records it continues
+	otherSide            *node        // for a side of a table join, the other one, unless an update reaches both
+	sideStores           []*storeSpec // for such a side that offers a detour, the stores of its own table
+	addedStores          []string     // those that Build adds outside the graph, for Describe
+	turnCause            string       // for a source that still takes turns, why it does
 }
 
 // aggregatesWindows reports whether n is a windowed aggregation or a TopNWindows.

@@ -37,17 +37,17 @@ func offerDelayedLookup[K, V any](t Table[K, V], reader *node) lookupOpener[K, V
 }
 
 // supportsViews reports whether the changes of the stored tables determine what a lookup in t
-// finds. They do not if a stored row aggregates, ranks or joins rows with a TimeToLive from other
+// finds. They do not if a stored row ranks or joins rows with a TimeToLive from other
 // tasks. A lookup then removes from the stored row those that have expired by its timestamp, and no
-// change shows that.
+// change shows that. The view of an aggregate keeps what it needs to subtract them.
 func (t Table[K, V]) supportsViews() bool {
 	if t.derivation != nil {
 		return t.derivation.supportViews
 	}
 	// trackExpiry is set for a GroupTable, TopN or foreign-key join of expiring rows. A view stores
 	// the old value of each change, so that must be exactly the value last emitted.
-	hasRowsOfOtherTasks := t.out.node.trackExpiry != nil
-	return !hasRowsOfOtherTasks && t.hasExactOldValues()
+	ranksOrJoinsExpiringRows := t.out.node.trackExpiry != nil && t.openSubtraction == nil
+	return !ranksOrJoinsExpiringRows && t.hasExactOldValues()
 }
 
 // addDelayedViews gives reader a view of each stored table that a lookup in t reads.

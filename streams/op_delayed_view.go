@@ -126,6 +126,10 @@ func (v *delayedView[K, V]) openLookup(task *taskrunner.Task, current rowLookup[
 	late := taskLateReads(task)
 	deletions := taskRowDeletions(task, v.table.store.timeToLive)
 	order := v.table.openOrder(task)
+	var subtractExpired expiredSubtraction[K, V]
+	if v.table.openSubtraction != nil {
+		subtractExpired = v.table.openSubtraction(task)
+	}
 	return func(key K, ts moldau.Timestamp) (Opt[V], error) {
 		// A read normally counts as late if it is behind the watermark by which the table deletes
 		// rows. This view hides the deletions after visibleTime, the latest update that it shows,
@@ -146,7 +150,14 @@ func (v *delayedView[K, V]) openLookup(task *taskrunner.Task, current rowLookup[
 			deletions.countIfLateRead(ts)
 		}
 		order.checkScan() // the view does not keep the timestamps of rows
-		return row, nil
+		if subtractExpired == nil || !row.ok {
+			return row, nil
+		}
+		removed, err := view.pending.removedMembers(view.key, ts)
+		if err != nil {
+			return None[V](), err
+		}
+		return subtractExpired(key, row.value, ts, removed)
 	}
 }
 
@@ -192,6 +203,7 @@ type taskView[K, V any] struct {
 	// at which the row is deleted.
 	effectiveTime func(*Record[K, Change[V]]) moldau.Timestamp
 	dueTime       *moldau.Timestamp // at which a suppression emits the current change, or NoTimestamp
+	memberChange  *memberChange     // the cause of the current change
 	key, value    []byte            // scratch
 }
 
@@ -210,6 +222,7 @@ func (v *delayedView[K, V]) open(task *taskrunner.Task) *taskView[K, V] {
 		keepsHeaders:  v.reader.emitsForMarkers,
 		effectiveTime: v.table.openEffectiveTime(task),
 		dueTime:       taskDueTime(task),
+		memberChange:  taskMemberChange(task, v.table.store),
 	}
 }
 
@@ -224,7 +237,12 @@ func (v *taskView[K, V]) recordTo(send func(*Record[[]byte, []byte])) func(*Reco
 			return err
 		}
 		at := max(v.timeOf(r), *v.dueTime)
-		if err := v.pending.add(v.key, at, string(v.value)); err != nil {
+		if v.memberChange.isExpiry {
+			at, err = v.pending.addExpiry(v.key, at, string(v.value), v.memberChange.removed)
+		} else {
+			err = v.pending.add(v.key, at, string(v.value))
+		}
+		if err != nil {
 			return err
 		}
 		*marker = Record[[]byte, []byte]{Key: v.key, NullValue: true, Timestamp: at}

@@ -1,9 +1,9 @@
 package streams
 
 import (
+	"cmp"
 	"encoding/binary"
 	"reflect"
-	"slices"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
@@ -37,14 +37,14 @@ type numberedChange[V any] struct {
 	number uint64
 }
 
-// supportsDetour reports whether each change of t results from one write to one key-value store,
-// and only records cause them.
+// supportsDetour reports whether the changes of t tell all that a join reads from it. They do not
+// with EmitFinal, whose open windows are visible, or with a suppression, whose rows have the
+// timestamps of the updates that it still holds.
 func (t Table[K, V]) supportsDetour() bool {
-	changesByClock := slices.ContainsFunc(ancestorsInTask(t.out.node), func(n *node) bool {
-		return n.isTable && n.emitsByClock()
-	})
-	hasPlainRows := !t.isWindowed() && t.versions == nil && !changesByClock
-	return hasPlainRows && len(t.backingStores()) == 1 && t.hasExactOldValues()
+	rows := t.valueGetterSupplier()
+	// The keys of such a join may have the window ends of either side, but its serde restores only one.
+	joinsWindows := rows.windowed && len(rows.stores) > 1
+	return rows.replacedTimeOf != nil && !rows.emitFinal && !joinsWindows && t.hasExactOldValues()
 }
 
 // offerToBuild offers the detour for side, which must be the last child of the table.
@@ -57,7 +57,7 @@ func (td *tableDetour[K, V]) offerToBuild(side, otherSide *node) {
 	}
 	child := len(t.out.children) - 1
 	d := newDetour(t.out.node, t.keys, *t.values)
-	side.sideStore = t.backingStores()[0]
+	side.sideStores = t.backingStores()
 	d.findLostType = func() (reflect.Type, string) {
 		values := detourValueSerde(t.b, *t.values, true /* isDeclared */)
 		return findLostType(t.keys, true /* isKeySerdeDeclared */, values)
@@ -98,7 +98,7 @@ func (td *tableDetour[K, V]) openSender(
 	task *taskrunner.Task, send func(*Record[K, numberedChange[V]]),
 ) func(*Record[K, Change[V]]) {
 	rows := td.openRows(task)
-	replacedTime := taskReplacedTime(task, td.side.sideStore)
+	replacedTime := taskReplacedTime(task, td.table.valueGetterSupplier().replacedTimeOf)
 	out := new(Record[K, numberedChange[V]])
 	return failOnError(task, td.side, func(r *Record[K, Change[V]]) error {
 		row, err := rows.find(r.Key)
@@ -170,6 +170,11 @@ func (td *tableDetour[K, V]) openReader(task *taskrunner.Task) tableReader[K, V]
 	return receivedRowReader[K, V]{tableReader: current, received: td.openRows(task)}
 }
 
+// openReplacedTime returns the timestamp of the row that the join's current change has replaced.
+func (td *tableDetour[K, V]) openReplacedTime(task *taskrunner.Task) *moldau.Timestamp {
+	return taskReplacedTime(task, cmp.Or(td.store, td.table.valueGetterSupplier().replacedTimeOf))
+}
+
 type receivedRowReader[K, V any] struct {
 	tableReader[K, V]
 	received *entryCache[K, numberedChange[V]]
@@ -191,7 +196,8 @@ func (r receivedRowReader[K, V]) get(key K, which rowValue) (Opt[V], moldau.Time
 // replacedTimeKey is the key under which a task holds the taskReplacedTime of a store.
 type replacedTimeKey struct{ *storeSpec }
 
-// taskReplacedTime returns the timestamp of the row that the last write to s has replaced.
+// taskReplacedTime returns the timestamp of the row that the last write to s has replaced. A
+// table join sets it even if its store is not in the topology.
 func taskReplacedTime(task *taskrunner.Task, s *storeSpec) *moldau.Timestamp {
 	return taskrunner.Once(task, replacedTimeKey{s}, func() *moldau.Timestamp { return new(moldau.Timestamp) })
 }

@@ -188,6 +188,7 @@ func aggregateTable[K, V, A any](
 	repartitioned.addChild(t.out.node, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
 		writer := t.openWriter(task, o)
 		members := openMembers(task)
+		change := taskMemberChange(task, t.store)
 		if members != nil {
 			warnOfUntrackedRows(task, t.store, members.spec)
 		}
@@ -211,12 +212,15 @@ func aggregateTable[K, V, A any](
 			if updated := r.Value.New; updated.ok {
 				agg = add(r.Key, updated.value, agg)
 			}
+			*change = memberChange{isExpiry: internal.deletedRowExpiry.ok}
 			// A change that was sent before the topology had a lookup has no row key.
 			if members != nil && internal.rowKey.ok {
-				if err := members.apply(string(internal.rowKey.value), r); err != nil {
+				removed, err := members.apply(string(internal.rowKey.value), r)
+				if err != nil {
 					task.Fail(t.out.node.name, err)
 					return
 				}
+				change.removed = removed
 			}
 			if !agg.ok {
 				writer.cache.recordDecision(row, ts)
@@ -268,10 +272,10 @@ func offerExpiryTracking[K, V, A any](
 		}
 	}
 	copyAggregate := copier[A]()
-	t.lookupSupplier = withoutExpired(*t, func(task *taskrunner.Task) rowWithoutExpired[K, A] {
+	t.openSubtraction = func(task *taskrunner.Task) expiredSubtraction[K, A] {
 		members := open(task)
-		return func(group K, stored A, now moldau.Timestamp) (Opt[A], error) {
-			expired, err := members.expiredBy(group, now)
+		return func(group K, stored A, now moldau.Timestamp, removed []string) (Opt[A], error) {
+			expired, err := members.expiredBy(group, now, removed)
 			if len(expired) == 0 {
 				return Some(stored), err
 			}
@@ -283,9 +287,19 @@ func offerExpiryTracking[K, V, A any](
 			}
 			return agg, err
 		}
+	}
+	t.lookupSupplier = withoutExpired(*t, func(task *taskrunner.Task) rowWithoutExpired[K, A] {
+		subtractExpired := t.openSubtraction(task)
+		return func(group K, stored A, now moldau.Timestamp) (Opt[A], error) {
+			return subtractExpired(group, stored, now, nil /* removed */)
+		}
 	})
 	return open
 }
+
+// expiredSubtraction is like rowWithoutExpired for a current or earlier aggregate of a group. removed
+// has the encoded values of its expired rows that have left the groupMembers since.
+type expiredSubtraction[K, A any] = func(group K, stored A, now moldau.Timestamp, removed []string) (Opt[A], error)
 
 // repartition routes the changes through the repartition topic of the store with the given name. It
 // returns them with the serde of their keys.

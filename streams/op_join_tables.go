@@ -104,6 +104,9 @@ func joinTables[K, L, R, O any](
 	// which one has expired. Stream-table joins and processors, which must not see that row, then
 	// use the supplier, and the other readers use the store.
 	supplier := joinedSupplier(leftDetour.supplier(), rightDetour.supplier(), left.keys, sharedUpstream, f)
+	if left.supportsDetour() && right.supportsDetour() {
+		supplier.replacedTimeOf = spec
+	}
 	if o.store == "" || supplier.windowed {
 		to.supplier = supplier
 	} else if supplier.combinesExpiringRows {
@@ -145,9 +148,9 @@ func joinTables[K, L, R, O any](
 			return to.openForwarder(t, false /* skipNoOps */)
 		})
 	}
-	leftSide := addTableJoinSide(left, rightDetour, merge, b.generateName("KTABLE-JOINTHIS-"), needs.left,
+	leftSide := addTableJoinSide(leftDetour, rightDetour, to, b.generateName("KTABLE-JOINTHIS-"), needs.left,
 		&sendOldValues, f, openOutput)
-	rightSide := addTableJoinSide(right, leftDetour, merge, b.generateName("KTABLE-JOINOTHER-"), needs.right,
+	rightSide := addTableJoinSide(rightDetour, leftDetour, to, b.generateName("KTABLE-JOINOTHER-"), needs.right,
 		&sendOldValues, func(r Opt[R], l Opt[L]) Opt[O] { return f(l, r) }, openOutput)
 	if !sharedUpstream {
 		leftDetour.offerToBuild(leftSide, rightSide)
@@ -173,19 +176,21 @@ func validateJoinSide[K, V, W any](side Table[K, V], other Table[K, W]) {
 	}
 }
 
-// addTableJoinSide adds the node that turns each change of side into a change of the join result by
-// looking up the table of otherDetour.
+// addTableJoinSide adds the node that turns each change of the table of ownDetour into a change of
+// result, by looking up the table of otherDetour.
 func addTableJoinSide[K, V, W, O any](
-	side Table[K, V],
+	ownDetour *tableDetour[K, V],
 	otherDetour *tableDetour[K, W],
-	merge *node,
+	result Table[K, O],
 	name string,
 	needsMatch bool,
 	sendOldValues *bool,
 	f func(Opt[V], Opt[W]) Opt[O],
 	openOutput func(*taskrunner.Task) func(*Record[K, Change[O]]),
 ) *node {
+	side := ownDetour.table
 	otherSide := otherDetour.table
+	merge := result.out.node
 	n := side.b.addNamedNode(processorNode, name)
 	connect(n, merge)
 	sharedUpstream := shareUpstreamTable(side.out.node, otherSide.out.node, nil /* except */)
@@ -197,6 +202,8 @@ func addTableJoinSide[K, V, W, O any](
 		mayHaveMatched := sharedUpstream || otherSide.mayLackEmittedRows(t)
 		rows := otherDetour.openReader(t)
 		order := openJoinOrder(t, merge, n)
+		oldTime := ownDetour.openReplacedTime(t)
+		oldResultTime := taskReplacedTime(t, result.store)
 		next := openOutput(t)
 		out := new(Record[K, Change[O]])
 		return func(r *Record[K, Change[V]]) {
@@ -226,6 +233,7 @@ func addTableJoinSide[K, V, W, O any](
 			out.Value.New = f(r.Value.New, other)
 			if *sendOldValues {
 				out.Value.Old = f(r.Value.Old, other)
+				*oldResultTime = joinedTime(r.Value.Old.ok, *oldTime, other.ok, otherTime)
 			}
 			next(out)
 		}

@@ -98,6 +98,7 @@ func aggregateSessions[K, V, A any](
 	// open ones, which may vanish in a merge without a tombstone.
 	t.supplier = &readerSupplier[Windowed[K], A]{
 		stores:                  []*storeSpec{spec},
+		replacedTimeOf:          spec,
 		windowed:                true,
 		emitFinal:               o.emitFinal,
 		deletesWithoutTombstone: o.emitFinal,

@@ -68,10 +68,11 @@ func aggregateWindows[K, V, A any](g aggregable[K, V], w Windows, prefix string,
 	// The supplier tells joins and processors how to read the windows. Sliding windows depend on
 	// each key's records, so they have another cache, of spans: time intervals with a value.
 	t.supplier = &readerSupplier[Windowed[K], A]{
-		stores:    []*storeSpec{spec},
-		windowed:  true,
-		emitFinal: o.emitFinal,
-		prepare:   spec.prepareWindowReader,
+		stores:         []*storeSpec{spec},
+		replacedTimeOf: spec,
+		windowed:       true,
+		emitFinal:      o.emitFinal,
+		prepare:        spec.prepareWindowReader,
 		open: func(task *taskrunner.Task) tableReader[Windowed[K], A] {
 			if !w.isSliding() {
 				return hideExpiredWindows(task, taskWindowCache[K, A](task, spec), w.grace)
@@ -188,6 +189,7 @@ func openWindowAggregator[K, V, A any](
 		retention:     spec.retentionAfterClose(),
 		sendOldValues: spec.sendOldValues && !o.emitFinal,
 		closeTime:     task.Clock(n.name, spec.name, w.grace),
+		replacedTime:  taskReplacedTime(task, spec),
 	}
 	// A row that is emitted at a commit or at the close of its window is unrelated to the current
 	// record. RunIsolated keeps its failure from failing that record.

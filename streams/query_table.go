@@ -86,6 +86,9 @@ type readerSupplier[K, V any] struct {
 	// deletesWithoutTombstone is set if readers see open windows that may never be emitted, because sessions
 	// merge or a filter rejects the final value. No tombstone then tells the readers that they are gone.
 	deletesWithoutTombstone bool
+	// replacedTimeOf is the store whose taskReplacedTime is the timestamp of a change's old value, if
+	// the table emits each update. It is nil if that timestamp is unknown.
+	replacedTimeOf *storeSpec
 }
 
 // isWindowed reports whether the rows of t are in a window or session store, or derive from one.
@@ -99,6 +102,7 @@ func (t Table[K, V]) valueGetterSupplier() *readerSupplier[K, V] {
 	return &readerSupplier[K, V]{
 		stores:               t.backingStores(),
 		combinesExpiringRows: t.lookupSupplier != nil,
+		replacedTimeOf:       t.store,
 		open:                 t.openReader,
 		// A table join reads the values last emitted. Lookups and processors read the current ones.
 		prepare: func(which rowValue) {
@@ -225,6 +229,7 @@ func mappedSupplier[K, V, W any](parent *readerSupplier[K, V], f func(K, Opt[V])
 		emitFinal:               parent.emitFinal,
 		deletesWithoutTombstone: parent.deletesWithoutTombstone,
 		combinesExpiringRows:    parent.combinesExpiringRows,
+		replacedTimeOf:          parent.replacedTimeOf,
 		prepare:                 parent.prepare,
 		open: func(task *taskrunner.Task) tableReader[K, W] {
 			return mappedReader[K, V, W]{parent.open(task), f}
@@ -371,15 +376,20 @@ func (j *mergeJoinReader[K, L, R, O]) merge(
 }
 
 func (j *joinedReader[K, L, R, O]) get(key K, which rowValue) (Opt[O], moldau.Timestamp, error) {
-	l, ts, err1 := j.left.get(key, which)
+	l, leftTime, err1 := j.left.get(key, which)
 	r, rightTime, err2 := j.right.get(key, which)
-	if !l.ok || (r.ok && rightTime > ts) {
-		ts = rightTime
-	}
 	if err := errors.Join(err1, err2); err != nil {
 		return None[O](), 0, err
 	}
-	return j.f(l, r), ts, nil
+	return j.f(l, r), joinedTime(l.ok, leftTime, r.ok, rightTime), nil
+}
+
+// joinedTime returns the timestamp of a joined row, which is the highest among the rows that exist.
+func joinedTime(hasLeft bool, left moldau.Timestamp, hasRight bool, right moldau.Timestamp) moldau.Timestamp {
+	if !hasLeft || (hasRight && right > left) {
+		return right
+	}
+	return left
 }
 
 func (j *joinedReader[K, L, R, O]) all(yield func(KeyValue[K, O], error) bool) {

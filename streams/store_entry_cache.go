@@ -33,7 +33,7 @@ type entryCache[K, V any] struct {
 	stragglers *stragglerIndex[K, V] // nil unless they also read unprocessed updates
 	replaced   *replacedRows         // nil unless some of them are delayed
 
-	replacedTime *moldau.Timestamp // see taskReplacedTime; nil if the cache belongs to a window
+	replacedTime *moldau.Timestamp // see taskReplacedTime; may be nil
 
 	keySuffix []byte // appended to each store key if the cache belongs to a window
 	complete  bool   // the store has no entries besides the cached ones

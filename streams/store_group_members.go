@@ -2,8 +2,10 @@ package streams
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
@@ -52,59 +54,93 @@ func (m *groupMembers[K, V]) prefixes(group K) (rowKeys, timestamps string, err 
 	return string(byRowKey) + withLength, string(byTimestamp) + withLength, err
 }
 
-// apply adds, replaces or removes the row of a change. rowKey is the value of its rowKeyHeader.
-func (m *groupMembers[K, V]) apply(rowKey string, r *Record[K, Change[V]]) error {
+// apply adds, replaces or removes the row of a change. rowKey is the value of its rowKeyHeader. It
+// returns the member that the row has been so far.
+func (m *groupMembers[K, V]) apply(rowKey string, r *Record[K, Change[V]]) (removed Opt[groupMember], err error) {
 	rowKeys, timestamps, err := m.prefixes(r.Key)
 	if err != nil {
-		return err
+		return removed, err
 	}
 	var value []byte
 	row, isMember := r.Value.New.Get()
 	if isMember {
 		if value, err = m.values.Append(nil, row); err != nil {
-			return err
+			return removed, err
 		}
 	}
 	// currentValue includes the writes since the last commit.
 	previous, previousTime, err := m.cache.get(rowKeys+rowKey, currentValue)
 	if err != nil {
-		return err
+		return removed, err
 	}
 	if previous.ok {
 		// expiryPrefix encodes a timestamp so that byte order is time order.
 		previousKey := timestamps + expiryPrefix(previousTime) + rowKey
-		if _, err := m.cache.replace(previousKey, None[string](), r.Timestamp); err != nil {
-			return err
+		old, err := m.cache.replace(previousKey, None[string](), r.Timestamp)
+		if err != nil {
+			return removed, err
+		}
+		if old.ok {
+			removed = Some(groupMember{value: old.value, expiry: m.ttl.expiryOf(previousTime)})
 		}
 	}
 	if _, err := m.cache.replace(rowKeys+rowKey, Opt[string]{ok: isMember}, r.Timestamp); err != nil {
-		return err
+		return removed, err
 	}
 	if isMember {
 		_, err = m.cache.replace(timestamps+expiryPrefix(r.Timestamp)+rowKey, Some(string(value)), r.Timestamp)
 	}
-	return err
+	return removed, err
 }
 
 // expiredBy returns the values of the rows of a group that have expired at the time now, the oldest
-// first.
-func (m *groupMembers[K, V]) expiredBy(group K, now moldau.Timestamp) (values []V, err error) {
+// first. They follow the decoded values of removed.
+func (m *groupMembers[K, V]) expiredBy(group K, now moldau.Timestamp, removed []string) (values []V, err error) {
 	_, timestamps, err := m.prefixes(group)
 	if err != nil {
 		return nil, err
 	}
-	expired := rawRange{low: []byte(timestamps), high: []byte(timestamps + expiryPrefix(now-m.ttl.length+1))}
-	m.cache.scan(expired, func(entry KeyValue[string, string], scanErr error) bool {
-		if err = scanErr; err != nil {
-			return false
-		}
-		value, decodeErr := m.values.Decode([]byte(entry.Value))
-		if decodeErr != nil {
-			err = m.cache.store.DecodeError(decodeErr)
-			return false
+	expired, err := valuesUntil(m.cache, timestamps, now-m.ttl.length)
+	if err != nil {
+		return nil, err
+	}
+	for _, encoded := range slices.Concat(removed, expired) {
+		value, err := m.values.Decode([]byte(encoded))
+		if err != nil {
+			return nil, m.cache.store.DecodeError(err)
 		}
 		values = append(values, value)
-		return true
+	}
+	return values, nil
+}
+
+// valuesUntil returns the values whose keys start with prefix and the expiryPrefix of a time up to last.
+func valuesUntil(cache *entryCache[string, string], prefix string, last moldau.Timestamp) (values []string, err error) {
+	keys := rawRange{low: []byte(prefix), high: []byte(prefix + expiryPrefix(saturate.Add(last, 1)))}
+	cache.scan(keys, func(entry KeyValue[string, string], scanErr error) bool {
+		err = scanErr
+		values = append(values, entry.Value)
+		return err == nil
 	})
 	return values, err
+}
+
+// groupMember is a row in a groupMembers store.
+type groupMember struct {
+	value  string // encoded
+	expiry moldau.Timestamp
+}
+
+// memberChange tells the views of an aggregate why it changes.
+type memberChange struct {
+	isExpiry bool // the tombstone of an expired row has arrived
+	removed  Opt[groupMember]
+}
+
+// memberChangeKey is the key under which a task holds the taskMemberChange of a store.
+type memberChangeKey struct{ *storeSpec }
+
+// taskMemberChange returns the cause of the last write to s. It is zero unless s aggregates expiring rows.
+func taskMemberChange(task *taskrunner.Task, s *storeSpec) *memberChange {
+	return taskrunner.Once(task, memberChangeKey{s}, func() *memberChange { return new(memberChange) })
 }

@@ -14,13 +14,13 @@ import (
 
 // pendingUpdates holds, in one task, the updates of a table that a join must not see yet. The join
 // reads the table through a view that hides them. The view has a store of its own. For each key of
-// the table, it has a queue of updates with increasing timestamps. Each update is a row of its own,
+// the table, it has a queue of updates in timestamp order. Each update is a row of its own,
 // because a hot key can have more of them than fit in one record.
 //
 // A store key is a number of eight bytes, followed by the table's key. The row with number 0
 // (rangeRow) has the range of the numbers in the queue, and a tag that identifies the table. Each
 // other row is an update: it has the update's timestamp, and the encoded value that it replaced,
-// which is never empty: its first byte says whether the key had a row. A stepField may precede it.
+// which is never empty: its first byte says whether the key had a row. See pendingUpdate for the rest.
 type pendingUpdates struct {
 	task  *taskrunner.Task
 	name  string // of the store
@@ -94,14 +94,27 @@ func (p *pendingUpdates) add(key []byte, at moldau.Timestamp, replaced string) e
 		if last.time < at {
 			break
 		}
-		_, replaced = cutStep(last.value)
+		update := decodePendingUpdate(last.value)
+		if update.memberExpiry.ok { // its number identifies its member, so it cannot be merged
+			if err := p.lowerTimes(key, queue, at); err != nil {
+				return err
+			}
+			break
+		}
+		replaced = update.replaced
 		p.set(last, "", at)
 	}
+	return p.push(key, queue, at, pendingUpdate{replaced: replaced})
+}
+
+// push appends an update to the queue of key.
+func (p *pendingUpdates) push(key []byte, queue updateRange, at moldau.Timestamp, update pendingUpdate) error {
 	row, err := p.find(key, queue.end)
 	if err != nil {
 		return err
 	}
-	p.set(row, prependStep(p.task.StepOfViewUpdate(p.name), replaced), at)
+	update.step = p.task.StepOfViewUpdate(p.name)
+	p.set(row, update.encode(), at)
 	queue.end++
 	return p.saveRange(key, queue, at)
 }
@@ -119,17 +132,22 @@ func (p *pendingUpdates) advance(key []byte, to moldau.Timestamp) (replaced stri
 		if err != nil {
 			return "", err
 		}
-		step, value := cutStep(row.value)
-		isHidden := row.time > to || p.task.HidesViewUpdate(p.name, step)
+		update := decodePendingUpdate(row.value)
+		isHidden := row.time > to || p.task.HidesViewUpdate(p.name, update.step)
 		// A row is absent only after a partial commit of an earlier build.
 		if row.present && isHidden {
-			replaced = value
+			replaced = update.replaced
 			break
 		}
 		if row.present {
 			*p.visibleTime = max(*p.visibleTime, row.time)
 		}
 		p.set(row, "", to)
+		if expiry, ok := update.memberExpiry.Get(); ok {
+			if _, err := p.cache.replace(memberKey(key, expiry, remaining.first), None[string](), to); err != nil {
+				return "", err
+			}
+		}
 	}
 	if remaining == queue {
 		return replaced, nil
@@ -137,23 +155,43 @@ func (p *pendingUpdates) advance(key []byte, to moldau.Timestamp) (replaced stri
 	return replaced, p.saveRange(key, remaining, to)
 }
 
-// stepField starts an update that also stays pending while its input record is in a detour. The
-// number of the task's step follows.
-const stepField = expiringField + 1
-
-func prependStep(step int64, replaced string) string {
-	if step == 0 {
-		return replaced
-	}
-	return string(binary.BigEndian.AppendUint64([]byte{stepField}, uint64(step))) + replaced
+// pendingUpdate is the value of an update's row.
+type pendingUpdate struct {
+	step         int64                 // unless 0, it stays pending while this step's record is in a detour
+	memberExpiry Opt[moldau.Timestamp] // of the member that it has removed; see addExpiry
+	replaced     string
 }
 
-func cutStep(update string) (step int64, replaced string) {
-	const end = 1 + numberBytes
-	if len(update) <= end || update[0] != stepField {
-		return 0, update
+// These start the optional fields of a pendingUpdate. A number follows each.
+const (
+	stepField = expiringField + 1 + iota
+	memberField
+)
+
+func (u pendingUpdate) encode() string {
+	var fields []byte
+	if u.step != 0 {
+		fields = binary.BigEndian.AppendUint64(append(fields, stepField), uint64(u.step))
 	}
-	return int64(binary.BigEndian.Uint64([]byte(update[1:end]))), update[end:]
+	if expiry, ok := u.memberExpiry.Get(); ok {
+		fields = binary.BigEndian.AppendUint64(append(fields, memberField), uint64(expiry))
+	}
+	return string(fields) + u.replaced
+}
+
+func decodePendingUpdate(encoded string) (u pendingUpdate) {
+	step, rest := cutNumberField(encoded, stepField)
+	u.step = int64(step.value)
+	u.memberExpiry, u.replaced = cutNumberField(rest, memberField)
+	return u
+}
+
+func cutNumberField(encoded string, field byte) (number Opt[moldau.Timestamp], rest string) {
+	const end = 1 + numberBytes
+	if len(encoded) <= end || encoded[0] != field {
+		return number, encoded
+	}
+	return Some(moldau.Timestamp(binary.BigEndian.Uint64([]byte(encoded[1:end])))), encoded[end:]
 }
 
 func (p *pendingUpdates) loadRange(key []byte) (updateRange, error) {

@@ -33,6 +33,7 @@ type spanCache[K, V any] struct {
 	lastExpired     string            // last key popped from expiry, to skip duplicates
 
 	// What is sent downstream.
+	replacedTime  *moldau.Timestamp // see taskReplacedTime; nil unless it holds a table
 	forward       func(Windowed[K], Change[V], moldau.Timestamp, []Header)
 	headers       updateHeaders[*span[K, V]]
 	emitOnCommit  bool // each commit emits the spans that have changed
@@ -149,6 +150,7 @@ func openSpanCache[K, V any](
 		emitFinal:       o.emitFinal,
 		sendOldValues:   t.store.sendOldValues && !o.emitFinal,
 		dropped:         task.DropCounters(t.out.node.name),
+		replacedTime:    taskReplacedTime(task, t.store),
 		forward: func(k Windowed[K], c Change[V], ts moldau.Timestamp, headers []Header) {
 			*out = Record[Windowed[K], Change[V]]{Key: k, Value: c, Timestamp: ts, Headers: headers}
 			next(out)
@@ -318,6 +320,9 @@ func (s *spanCache[K, V]) saveOldValue(sp *span[K, V]) {
 // markDirty must be called before sp is modified.
 func (s *spanCache[K, V]) markDirty(sp *span[K, V]) {
 	s.saveOldValue(sp)
+	if s.replacedTime != nil {
+		*s.replacedTime = s.rowTime(sp)
+	}
 	if !sp.dirty {
 		sp.dirty = true
 		s.dirty = append(s.dirty, sp)
@@ -353,12 +358,17 @@ func (s *spanCache[K, V]) scheduleFinalEmit(sp *span[K, V]) {
 	}
 }
 
+// rowTime returns the timestamp that sp has as a row of its table.
+func (s *spanCache[K, V]) rowTime(sp *span[K, V]) moldau.Timestamp {
+	if s.layout.isTimeWindow {
+		return sp.time
+	}
+	return sp.end
+}
+
 // emitSpan emits the current value of sp.
 func (s *spanCache[K, V]) emitSpan(sp *span[K, V], headers []Header) {
-	ts := sp.end
-	if s.layout.isTimeWindow {
-		ts = sp.time
-	}
+	ts := s.rowTime(sp)
 	change := Change[V]{New: Some(sp.value), Old: sp.old}
 	// The span is updated before it is forwarded, because the receiver may look it up.
 	sp.emitted = true

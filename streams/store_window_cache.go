@@ -23,6 +23,7 @@ type windowCache[K, V any] struct {
 	retention     moldau.Timestamp  // how long the store keeps closed windows
 	sendOldValues bool              // a downstream operator needs old values
 	closeTime     *taskrunner.Clock // event time minus grace; windows that end by then are closed
+	replacedTime  *moldau.Timestamp // see taskReplacedTime
 
 	open          []*window[K, V]                        // ordered by start
 	used          []*window[K, V]                        // the windows of open that were used since the last commit
@@ -97,6 +98,7 @@ func (c *windowCache[K, V]) windowAt(start moldau.Timestamp) *window[K, V] {
 		end:        c.endOf(start),
 		entryCache: newEntryCache(c.store, c.keys, c.values, c.sendOldValues),
 	}
+	w.replacedTime = c.replacedTime
 	w.keySuffix = appendWindowSuffix(nil, start)
 	w.complete = true // the store has no entries of a new window
 	if c.emit != nil {

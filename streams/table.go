@@ -30,6 +30,8 @@ type Table[K, V any] struct {
 	// derivation is set if readers compute the rows from other tables of the task. It lets a join
 	// that lags behind those tables compute them from their earlier rows.
 	derivation *tableDerivation[K, V]
+	// openSubtraction is set if the table aggregates the groups of a table with a time to live.
+	openSubtraction func(*taskrunner.Task) expiredSubtraction[K, V]
 }
 
 // storeSpec describes a state store in the topology.

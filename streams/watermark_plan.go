@@ -41,8 +41,9 @@ func (g *flowGraph) nodesAwaitedByClock(n *node) []*node {
 	upstreamWindows := filterNodes(ancestorsInTask(n), (*node).aggregatesWindows)
 	receivesWindows := g.hasTableInput(n) && len(upstreamWindows) > 0
 	if receivesWindows && !n.aggregatesWindows() {
-		// An operator on a windowed table, such as a suppression, has the time of those windows.
-		var all []*node
+		// An operator on a windowed table, such as a suppression, has the time of those windows. A
+		// detour before a table join may have the updates of further ones.
+		all := filterNodes(upstreamSourcesInTask(n), (*node).isDetour)
 		for _, windows := range upstreamWindows {
 			all = append(all, g.nodesAwaitedByClock(windows)...)
 		}

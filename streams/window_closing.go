@@ -42,7 +42,7 @@ func (n *node) timeUntilClosed(ts moldau.Timestamp) (d moldau.Timestamp) {
 		_, d = n.upstreamGrace()
 		return d
 	}
-	for _, from := range n.parents {
+	for _, from := range n.parentsWithoutDetours() {
 		d = max(d, from.timeUntilClosed(ts))
 	}
 	return d

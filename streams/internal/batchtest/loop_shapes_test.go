@@ -3,7 +3,6 @@ package batchtest
 import (
 	"context"
 	"log/slog"
-	"math"
 	"strings"
 	"testing"
 	"time"
@@ -17,7 +16,6 @@ type valueTable = streams.Table[string, int64]
 // loopShape is an application whose input has payments by payer.
 type loopShape struct {
 	build func(payments valueStream) valueStream
-	cause string // a part of the logged cause if it takes turns
 }
 
 func payeeOf(_ string, v int64) string { return keyOf(mix(uint32(v), 7), loopKeys) }
@@ -183,7 +181,6 @@ func loopShapes() map[string]loopShape {
 				t := s.ToTable(ttl)
 				return inProcessor(streams.JoinTables(t, groupSizes(t), pair).ToStream(), "alert")
 			},
-			cause: "join a copy of",
 		},
 		"copy of a table with its groups before a processor": {
 			build: func(s valueStream) valueStream {
@@ -202,21 +199,127 @@ func loopShapes() map[string]loopShape {
 		"asynchronous calls next to state": {
 			build: func(s valueStream) valueStream { return enrich(s, groupsOfAsyncSums(s)) },
 		},
-		"expiring groups of an expiring table": {
-			build: func(s valueStream) valueStream { return enrichByExpiringGroups(s.ToTable(ttl).ToStream()) },
-			cause: "cannot wait for it",
+		"second lookup in expiring groups": {
+			build: func(s valueStream) valueStream { return enrichTwice(s, groupSizes(s.ToTable(ttl))) },
 		},
+	}
+}
+
+func enrichTwice(s valueStream, t valueTable) valueStream {
+	return streams.JoinTable(byPayee(enrich(s, t)), t, pair)
+}
+
+func joinOwnGroups(t valueTable) valueTable { return streams.JoinTables(t, groupSizes(t), pair) }
+
+func joinByPayee(left, right valueTable) valueTable {
+	payee := func(key string, v int64) (string, bool) { return payeeOf(key, v), true }
+	return streams.JoinForeignKey(left, right, payee, pair)
+}
+
+// turningShape is an application that takes turns. Its input has payments by payer, and other records.
+type turningShape struct {
+	build func(payments, other valueStream) valueStream
+	cause string // a part of the logged one
+}
+
+// turningShapes has a shape for each row of the table in docs/develop/streams/loops.md, in that order.
+func turningShapes() map[string]turningShape {
+	ttl := streams.TimeToLive(100 * time.Millisecond)
+	return map[string]turningShape{
 		"covered transfers": {
-			build: func(s valueStream) valueStream {
+			build: func(s, _ valueStream) valueStream {
 				store := streams.NewKeyValueStore("balances", serde.String, serde.Int64)
 				return foldInProcessor(byPayee(foldInProcessor(s, store)), store)
 			},
 			cause: "store balances",
 		},
+		"values that JSON loses": {
+			build: func(s, _ valueStream) valueStream { return enrichAs[event](s) },
+			cause: "WithValueSerde",
+		},
+		"processor reads a table for results of a lookup": {
+			build: func(s, other valueStream) valueStream {
+				t := other.ToTable(streams.Materialized("accounts"))
+				return processWith(byPayee(enrich(s, t)), forwardValue, streams.WithStores(t))
+			},
+			cause: "use JoinTable before the processor",
+		},
+		"second lookup in a foreign-key join of expiring rows": {
+			build: func(s, other valueStream) valueStream {
+				return enrichTwice(s, joinByPayee(other.ToTable(ttl), other.Repartition().ToTable()))
+			},
+			cause: "in timestamp order with an input that they result from",
+		},
+		"own table and its groups": {
+			build: func(s, _ valueStream) valueStream { return enrich(s, joinOwnGroups(s.ToTable())) },
+			cause: "enrich needs the records of",
+		},
+		"updates of an expiring table look it up": {
+			build: func(s, _ valueStream) valueStream {
+				t := s.ToTable(ttl)
+				return streams.JoinTable(enrichByOwnSums(t.ToStream()), t, pair)
+			},
+			cause: "needs the records of",
+		},
+		"suppressed table with its groups before a processor": {
+			build: func(s, _ valueStream) valueStream {
+				return inProcessor(joinOwnGroups(s.ToTable().Suppress(time.Millisecond)).ToStream(), "alert")
+			},
+			cause: "join a copy of",
+		},
+		"lookup in an expiring table with its groups before a processor": {
+			build: func(s, other valueStream) valueStream {
+				joined := joinOwnGroups(s.ToTable(ttl))
+				inProcessor(joined.ToStream(), "alert")
+				return enrich(other, joined)
+			},
+			cause: "needs a table to agree with its join",
+		},
+		"sorted before the branches": {
+			build: func(s, _ valueStream) valueStream {
+				sorted := s.SortByTime()
+				return enrich(sorted, byPayee(sorted).GroupByKey().Count())
+			},
+			cause: "sort behind the loop",
+		},
+		"expiring groups of an expiring table": {
+			build: func(s, _ valueStream) valueStream { return enrichByExpiringGroups(s.ToTable(ttl).ToStream()) },
+			cause: "cannot wait for it",
+		},
+		"own table joined with itself by a foreign key": {
+			build: func(s, _ valueStream) valueStream {
+				t := s.ToTable()
+				return enrich(s, joinByPayee(t, t))
+			},
+			cause: "lets later records run ahead",
+		},
+		"foreign-key join of a table with further input": {
+			build: func(s, other valueStream) valueStream {
+				return enrich(s, joinByPayee(s.Merge(other).ToTable(), sumsByPayee(s)))
+			},
+			cause: "could show a record its own update",
+		},
+		"Process beside several direct branches": {
+			build: func(s, other valueStream) valueStream {
+				balances := balancesOf(s)
+				supplier := func() streams.Processor[string, int64, string, int64] {
+					return valueProcessor(forwardValue)
+				}
+				streams.Process(other, supplier, streams.WithStores(balances))
+				return enrich(s, balances)
+			},
+			cause: "a timer of Process could fire",
+		},
+		"name that is too long": {
+			build: func(s, _ valueStream) valueStream {
+				return streams.JoinTable(s, sumsByPayee(s), pair, streams.Named(strings.Repeat("n", 240)))
+			},
+			cause: "rename its operator",
+		},
 	}
 }
 
-// These are shapes with the Repartition that the log advises if they take turns.
+// These are shapes with the remedy that the log or the guide advises if they take turns.
 func TestLoggedRemediesEndTurns(t *testing.T) {
 	t.Parallel()
 	for name, shape := range map[string]func(valueStream){
@@ -227,6 +330,20 @@ func TestLoggedRemediesEndTurns(t *testing.T) {
 		"foreign key": func(s valueStream) {
 			payee := func(key string, v int64) (string, bool) { return payeeOf(key, v), true }
 			enrich(s.Repartition(), streams.JoinForeignKey(s.Repartition().ToTable(), sumsByPayee(s), payee, pair))
+		},
+		"own groups": func(s valueStream) { enrich(s.Repartition(), joinOwnGroups(s.ToTable())) },
+		"suppressed table": func(s valueStream) {
+			t := s.ToTable().Suppress(time.Millisecond)
+			inProcessor(streams.JoinTables(t.ToStream().ToTable(), groupSizes(t), pair).ToStream(), "alert")
+		},
+		"input of an expiring table": func(s valueStream) {
+			streams.JoinTable(enrichByOwnSums(s), s.ToTable(streams.TimeToLive(time.Second)), pair)
+		},
+		"second table": func(s valueStream) {
+			ttl := streams.TimeToLive(time.Second)
+			joined := streams.JoinTables(s.ToTable(ttl), groupSizes(s.ToTable(ttl)), pair)
+			inProcessor(joined.ToStream(), "alert")
+			enrich(s, joined)
 		},
 		"processors": func(s valueStream) {
 			checked := inProcessor(s, "check")
@@ -250,23 +367,28 @@ func TestLoopShapes(t *testing.T) {
 			in := newLoopInput(1, 500)
 			in.b.UseJSON()
 			r, plan := in.start(t, &generatedStream{Stream: shape.build(in.stream(2, 3, 4, 5).Stream)})
+			if takesTurns(plan) {
+				t.Error("the plan takes turns")
+			}
+			if detours := countDetours(plan); detours > 1 {
+				t.Errorf("the plan has %d detours, but one is enough", detours)
+			}
+			r.expectFewCommits(60)
+		})
+	}
+	for name, shape := range turningShapes() {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			in := newLoopInput(1, 0)
+			in.b.UseJSON()
+			r, plan := in.start(t, &generatedStream{Stream: shape.build(in.stream().Stream, in.stream().Stream)})
 			var log strings.Builder
 			r.instances[0].config.Logger = slog.New(slog.NewTextHandler(&log, nil))
 			r.instances[0].restart()
 			_, cause, _ := strings.Cut(log.String(), " cause=")
 			cause, _, _ = strings.Cut(cause, "\n")
-			t.Log(cause)
-			hasCause := shape.cause != ""
-			if takesTurns(plan) != hasCause || !strings.Contains(cause, shape.cause) {
-				t.Errorf("the plan takes turns: %v, want the cause %q", takesTurns(plan), shape.cause)
-			}
-			if detours := countDetours(plan); detours > 1 {
-				t.Errorf("the plan has %d detours, but one is enough", detours)
-			}
-			if !hasCause {
-				r.expectFewCommits(60)
-			} else if testing.Verbose() { // only to log the number
-				r.expectFewCommits(math.Inf(1))
+			if !takesTurns(plan) || !strings.Contains(cause, shape.cause) {
+				t.Errorf("the plan takes turns: %v; got the cause %s, want %q", takesTurns(plan), cause, shape.cause)
 			}
 		})
 	}
