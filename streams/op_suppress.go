@@ -117,6 +117,9 @@ func suppress[K, V any](
 			node:           n.name,
 			next:           to.openForwarder(task, false /* skipNoOps */),
 		}
+		if s.isLookedUp && windowEnd == nil {
+			s.highestDue = task.OptionalTime(storeName + "/due")
+		}
 		if interval, ok := o.earlyInterval.Get(); ok {
 			// EmitEarly also emits open windows at each interval. The buffer time is then the time
 			// at which a change is due, which already includes the grace period.
@@ -205,6 +208,7 @@ type suppressBuffer[K, V any] struct {
 	streamTime     *taskrunner.Clock        // the watermark of the input changes
 	readTime       *moldau.Timestamp        // the timestamp of the task's current lookup
 	dueTime        *moldau.Timestamp        // of the change that the task is emitting, or NoTimestamp
+	highestDue     *moldau.Timestamp        // among the emitted changes; nil unless a time limit is looked up
 	task           *taskrunner.Task
 	node           string
 	next           func(*Record[K, Change[V]])
@@ -271,17 +275,6 @@ func (r *suppressedReader[K, V]) get(key K, which rowValue) (value Opt[V], at mo
 		_, _, err = r.parent.get(key, currentValue) // counts the lookup as late if the window is deleted
 	}
 	return value, at, err
-}
-
-// checkLookup makes the parent check the order of the current lookup, if any, and its own updates.
-func (r *suppressedReader[K, V]) checkLookup(key K, which rowValue) error {
-	isLookup := which == currentValue && r.late.isLookingUp()
-	hasTimeLimit := r.buffer.windowEnd == nil
-	if !isLookup || !hasTimeLimit || !r.late.task.KeepsTimestampOrder() {
-		return nil
-	}
-	_, _, err := r.parent.get(key, currentValue)
-	return err
 }
 
 // unbuffered returns a reader that has all visible keys which are not in the buffer.
@@ -520,6 +513,9 @@ func (s *suppressBuffer[K, V]) release(row *cacheEntry[K, suppressedRecord]) {
 	*s.dueTime = saturate.Add(buffered.bufferTime, s.wait)
 	if s.maxRecords > 0 && s.count >= s.maxRecords { // the buffer was full, so the change may be early
 		*s.dueTime = min(*s.dueTime, s.streamTime.Now())
+	}
+	if s.highestDue != nil {
+		*s.highestDue = max(*s.highestDue, *s.dueTime)
 	}
 	s.emitChange(row.key, buffered)
 	*s.dueTime = outer

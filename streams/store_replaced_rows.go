@@ -138,7 +138,7 @@ func (r *replacedRows) hasRoom() bool {
 }
 
 var errTooManyReplacedRows = errors.New("if late_records_total grows, raise Config.CacheBytes, make the table " +
-	"Versioned, or call Builder.SortInputs")
+	"Versioned (and use GetAsOf in a processor), or call Builder.SortInputs")
 
 // add keeps a row that was valid in the given range, which must follow all spans of its key.
 func (r *replacedRows) add(rawKey string, valid timeRange, value any, size int) error {

@@ -198,18 +198,62 @@ func TestRunToEndClosesWindowsAfterTheTimersBeforeThem(t *testing.T) {
 	}
 }
 
-func TestLastTimerOfARunDecidesByItsOwnTimeWhatHasExpired(t *testing.T) {
-	t.Parallel()
-	b := streams.NewBuilder()
-	rows := streams.Source(b, "in", serde.String, serde.Int64).ToTable(streams.TimeToLive(millis(20)))
+// lookUpInTimers looks up each key of the topic other 30 ms after its last record.
+func lookUpInTimers(b *streams.Builder, rows valueTable) {
 	p := timeoutProcessor{timers: streams.NewTimers("timers", serde.String), timeout: 30, table: &rows}
 	supplier := func() streams.Processor[string, int64, string, int64] { return new(p) }
 	in := streams.Source(b, "other", serde.String, serde.Int64)
 	streams.Process(in, supplier, streams.WithStores(p.timers, rows)).To("out")
+}
+
+func TestLastTimerOfARunDecidesByItsOwnTimeWhatHasExpired(t *testing.T) {
+	t.Parallel()
+	b := streams.NewBuilder()
+	rows := streams.Source(b, "in", serde.String, serde.Int64).ToTable(streams.TimeToLive(millis(20)))
+	lookUpInTimers(b, rows)
 	r := newTextRun(t, 1)
 	r.sendBatches("in", 1, rowOfA(10))
 	r.sendBatches("other", 1, rowOfA(11))
 	r.start(1, build(t, b).Plan(), textConfig())
 	r.runBounded(false /* keepOpen */)
 	r.expectLookups([]event{rowOfA(41)}, nil /* history */)
+}
+
+func TestQuietTableDelaysNoTimerDespiteMaxTaskIdle(t *testing.T) {
+	t.Parallel()
+	b := streams.NewBuilder()
+	lookUpInTimers(b, streams.TableSource(b, "in", serde.String, serde.Int64))
+	config := textConfig()
+	config.MaxTaskIdle = 5 * time.Second
+	config.AdvanceWhenIdle = true
+	r := newTextRun(t, 1)
+	r.sendBatches("in", 1, rowOfA(10))
+	r.sendBatches("other", 1, rowOfA(11))
+	r.start(1, build(t, b).Plan(), config)
+	for r.elapsed < idleTimeout+5*config.MaxTaskIdle {
+		r.advance(time.Second)
+	}
+	r.expectLookups([]event{rowOfA(41)}, []event{rowOfA(10)})
+}
+
+func TestTimerThatFindsASuppressedRowEarlyIsCounted(t *testing.T) {
+	t.Parallel()
+	b := streams.NewBuilder()
+	lookUpInTimers(b, streams.TableSource(b, "in", serde.String, serde.Int64).Suppress(millis(100)))
+	r := newTextRun(t, 1)
+	r.sendBatches("in", 1, rowOfA(10))
+	r.sendBatches("other", 1, rowOfA(21))
+	r.start(1, build(t, b).Plan(), textConfig())
+	r.runBounded(false /* keepOpen */)
+	r.expectOutOfOrder()
+}
+
+func TestLookupThatMissesARowOfAnEarlierSuppressionIsCounted(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	twice := func(s valueStream) valueTable { return s.ToTable().Suppress(millis(10)).Suppress(millis(10)) }
+	lookupShape{table: twice}.start(r, 0)
+	r.sendEach("in", rowOfA(2))
+	r.sendEach("other", rowOfA(101))
+	r.expectOutOfOrder()
 }

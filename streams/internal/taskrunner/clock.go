@@ -40,6 +40,7 @@ type Clock struct {
 	mayGetLoweredTimestamps bool
 	isNew                   bool // the offsets that the task started from had no entry for it
 	heldSources             heldSources
+	awaited                 awaitedTarget
 	// flushedTo is the time up to which App.RunToEnd has made the operator emit everything, or NoTimestamp. The
 	// clock does not show that for windows that are shorter than MaxDelay allows, such as calendar months.
 	flushedTo moldau.Timestamp
@@ -56,6 +57,7 @@ func (t *Task) Clock(node, name string, lag moldau.Timestamp) *Clock {
 		now:          t.metadataEntry(name),
 		watermark:    watermark{time: moldau.NoTimestamp},
 		latest:       &t.worker.instance.poller.latest,
+		awaited:      awaitedTarget{time: moldau.NoTimestamp},
 		backlog:      backlog{from: maxTimestamp},
 		flushedTo:    moldau.NoTimestamp,
 	}
@@ -214,7 +216,7 @@ func (t *Task) advanceClocks(s *progressSnapshot) error {
 		c.watermark.passIdleLookups(c.OperatorTime, s)
 		t.followActiveReaders(c, s) // the store's deletions also wait for some readers unless they are idle
 		t.updateWatermarks()
-		target := min(t.targetOf(c, s), t.limitByRecords(c, s))
+		target := t.limitByRecords(c, s, t.targetOf(c, s))
 		if target == moldau.NoTimestamp {
 			continue
 		}

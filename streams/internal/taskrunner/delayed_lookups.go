@@ -37,19 +37,37 @@ type heldSources struct {
 	checked     *progressSnapshot
 }
 
-// limitByRecords returns how far the unprocessed records of its InOrderWith let c advance.
-func (t *Task) limitByRecords(c *Clock, s *progressSnapshot) moldau.Timestamp {
-	limit := maxTimestamp
-	if len(c.InOrderWith) == 0 || !t.KeepsTimestampOrder() {
-		return limit
+// awaitedTarget is a time to which a clock may advance once its InOrderWith have no earlier record
+// in a cut that is at least as new as the given one.
+type awaitedTarget struct {
+	time        moldau.Timestamp
+	cutSequence int64
+}
+
+// limitByRecords returns how far towards target the unprocessed records of its InOrderWith let c
+// advance. The newest cut may never be complete, as with Config.MaxTaskIdle, so c also keeps an
+// earlier target until it has reached that.
+func (t *Task) limitByRecords(c *Clock, s *progressSnapshot, target moldau.Timestamp) moldau.Timestamp {
+	if len(c.InOrderWith) == 0 || len(s.cuts) == 0 || !t.KeepsTimestampOrder() {
+		return target
 	}
-	isNewest := func(candidate *cut) bool { return len(s.cuts) > 0 && candidate == s.cuts[0].cut }
+	newest := awaitedTarget{time: target, cutSequence: s.cuts[0].sequence}
+	if c.awaited.time <= *c.now+c.lag {
+		c.awaited = newest
+	}
+	reached := max(t.progressTowards(newest, c, s), t.progressTowards(c.awaited, c, s))
+	return min(target, reached)
+}
+
+func (t *Task) progressTowards(target awaitedTarget, c *Clock, s *progressSnapshot) moldau.Timestamp {
+	limit := target.time
+	isNewEnough := func(candidate *cut) bool { return candidate.sequence >= target.cutSequence }
 	for _, p := range t.inputs {
 		if !slices.Contains(c.InOrderWith, p.source.Flow) {
 			continue
 		}
 		for _, in := range p.lanes {
-			limit = min(limit, in.timeProcessed(s, isNewest))
+			limit = min(limit, in.timeProcessed(s, isNewEnough))
 		}
 	}
 	return max(limit, moldau.NoTimestamp)
