@@ -125,7 +125,8 @@ func (c *entryCache[K, V]) recordDecision(entry *cacheEntry[K, V], ts moldau.Tim
 	}
 }
 
-// checkUpdateOrder checks an update of entry with the timestamp ts.
+// checkUpdateOrder checks an update of entry with the timestamp ts. If that is out of order, it also
+// discards the replaced rows that lack it.
 func (c *entryCache[K, V]) checkUpdateOrder(entry *cacheEntry[K, V], ts moldau.Timestamp) {
 	c.discardOutdatedRows(entry, ts)
 	if c.order == nil {

@@ -86,12 +86,14 @@ type node struct {
 	learnsExpiryFromTombstones bool    // as ToTable, GroupTable, TopN, Suppress and foreign-key joins do
 	ignoresTombstones          bool    // an operator on streams, which emits nothing for an expired row's tombstone
 	derivedFrom                []*node // the tables whose rows this table receives, if it has trackExpiry
-	hasStreamTimeTimers        bool    // it is a processor with Timers on stream time
-	hasDelayedInput            bool    // an operator upstream delaysRecords
-	isSuppression              bool    // it is Suppress or SuppressUntilWindowCloses
-	isBufferLookedUp           bool    // lookups read the updates that this suppression holds
 	trackExpiry                func()  // makes lookups in this table ignore expired rows; nil if it cannot
 	holdsBackExpiry            bool    // joinedWith keeps expired rows until this node's input has passed them
+
+	// Delayed lookups, and lookups in delayed tables.
+	hasStreamTimeTimers bool // it is a processor with Timers on stream time
+	hasDelayedInput     bool // an operator upstream delaysRecords
+	isSuppression       bool // it is Suppress or SuppressUntilWindowCloses
+	isBufferLookedUp    bool // lookups read the updates that this suppression holds
 
 	// Its part in a delayedView, through which a join reads a table as it was before its latest
 	// updates. The table can then run ahead of the join. Each update sends a marker through a

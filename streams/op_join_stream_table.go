@@ -9,6 +9,7 @@ import "github.com/moldau/moldau/streams/internal/taskrunner"
 //
 // A record that an operator has held back, such as a final window or the output of a timer, also
 // finds the row as of its timestamp. Build adds a store with the earlier rows of t for that.
+// Its size is limited, and some tables cannot have it; see docs/develop/streams/late-records.md.
 //
 // If an input is out of order or its producer lags, a lookup can find another row than in a batch
 // job. The metric late_records_total counts that. Builder.SortInputs prevents it, as does Versioned

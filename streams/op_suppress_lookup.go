@@ -9,7 +9,8 @@ import (
 // should find exactly the changes that are due by its timestamp.
 func (r *suppressedReader[K, V]) checkLookup(key K, which rowValue) error {
 	isLookup := which == currentValue && r.late.isLookingUp()
-	if !isLookup || r.buffer.highestDue == nil || !r.late.task.KeepsTimestampOrder() {
+	isChecked := r.buffer.highestDue != nil
+	if !isLookup || !isChecked || !r.late.task.KeepsTimestampOrder() {
 		return nil
 	}
 	precedesSuppression := r.late.isCheckingSuppression

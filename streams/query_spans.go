@@ -36,7 +36,7 @@ func (s *spanCache[K, V]) get(key Windowed[K], which rowValue) (value Opt[V], ts
 	if sp == nil {
 		return value, 0, nil
 	}
-	ts = end
+	ts = end // a session may have grown since it was emitted, so this is not its rowTime
 	if s.layout.isTimeWindow {
 		ts = sp.time
 	}

@@ -18,7 +18,8 @@ import (
 //	}
 //
 // A stream-time timer, and a record that an operator has held back, see a Table as it was at their
-// own time. Init, punctuations and wall-clock timers see its current rows.
+// own time, within the limits in docs/develop/streams/late-records.md. Init, punctuations and
+// wall-clock timers see its current rows.
 //
 // Returned keys and values are copies. Use FetchWindows to read the windows of a key in a windowed
 // table.

@@ -171,10 +171,12 @@ const (
 func (u pendingUpdate) encode() string {
 	var fields []byte
 	if u.step != 0 {
-		fields = binary.BigEndian.AppendUint64(append(fields, stepField), uint64(u.step))
+		fields = append(fields, stepField)
+		fields = binary.BigEndian.AppendUint64(fields, uint64(u.step))
 	}
 	if expiry, ok := u.memberExpiry.Get(); ok {
-		fields = binary.BigEndian.AppendUint64(append(fields, memberField), uint64(expiry))
+		fields = append(fields, memberField)
+		fields = binary.BigEndian.AppendUint64(fields, uint64(expiry))
 	}
 	return string(fields) + u.replaced
 }

@@ -113,7 +113,8 @@ func (r *replacedRows) extendGap(end moldau.Timestamp) { *r.gapEnd = max(*r.gapE
 // admit must be called for each update of the table. It reports whether to add the row that the
 // update replaces, if there is one.
 func (r *replacedRows) admit(ts moldau.Timestamp) bool {
-	if ts <= r.clock.Observe(ts) {
+	watermark := r.clock.Observe(ts)
+	if ts <= watermark {
 		return false
 	}
 	r.forgetExpired()
