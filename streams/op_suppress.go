@@ -80,6 +80,7 @@ func suppress[K, V any](
 	spec := &storeSpec{
 		name:            storeName,
 		changelog:       !o.loggingDisabled,
+		suppression:     n,
 		appendExpiryKey: appendSuppressExpiryKey,
 		headers:         []Header{{Key: []byte("v"), Value: []byte{suppressFormatVersion}}}, // as in Kafka Streams
 	}
@@ -113,12 +114,13 @@ func suppress[K, V any](
 			streamTime:     task.Clock(n.name, storeName, 0 /* lag */),
 			readTime:       taskReadTime(task),
 			dueTime:        taskDueTime(task),
+			order:          taskSuppressionOrder(task, spec),
 			task:           task,
 			node:           n.name,
 			next:           to.openForwarder(task, false /* skipNoOps */),
 		}
-		if s.isLookedUp && windowEnd == nil {
-			s.highestDue = task.OptionalTime(storeName + "/due")
+		if s.order != nil {
+			s.order.expiry = &s.expiry
 		}
 		if interval, ok := o.earlyInterval.Get(); ok {
 			// EmitEarly also emits open windows at each interval. The buffer time is then the time
@@ -208,7 +210,7 @@ type suppressBuffer[K, V any] struct {
 	streamTime     *taskrunner.Clock        // the watermark of the input changes
 	readTime       *moldau.Timestamp        // the timestamp of the task's current lookup
 	dueTime        *moldau.Timestamp        // of the change that the task is emitting, or NoTimestamp
-	highestDue     *moldau.Timestamp        // among the emitted changes; nil unless a time limit is looked up
+	order          *suppressionOrder        // nil unless a time limit is looked up
 	task           *taskrunner.Task
 	node           string
 	next           func(*Record[K, Change[V]])
@@ -514,9 +516,7 @@ func (s *suppressBuffer[K, V]) release(row *cacheEntry[K, suppressedRecord]) {
 	if s.maxRecords > 0 && s.count >= s.maxRecords { // the buffer was full, so the change may be early
 		*s.dueTime = min(*s.dueTime, s.streamTime.Now())
 	}
-	if s.highestDue != nil {
-		*s.highestDue = max(*s.highestDue, *s.dueTime)
-	}
+	s.order.recordEmission(buffered.new == nil)
 	s.emitChange(row.key, buffered)
 	*s.dueTime = outer
 }

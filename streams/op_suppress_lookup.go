@@ -1,16 +1,94 @@
 package streams
 
 import (
+	"slices"
+
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/saturate"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
-// checkLookup checks the current lookup, if any, in a table that is suppressed for a time limit. It
-// should find exactly the changes that are due by its timestamp.
+// suppressionOrder checks the lookups in a table that is suppressed for a time limit, in one task. Each
+// should find exactly the changes that are due by its timestamp, and otherwise counts as late.
+type suppressionOrder struct {
+	late    *lateReads
+	node    *node
+	expiry  *expiryIndex      // of the buffer; set when the operator opens
+	dueTime *moldau.Timestamp // of the change that the task is emitting, or NoTimestamp
+
+	// These are the highest times at which an emitted change was due. They are committed with the offsets.
+	highestDue      *moldau.Timestamp
+	highestDeletion *moldau.Timestamp
+}
+
+// suppressionOrderKey is the key under which a task holds the suppressionOrder of a buffer.
+type suppressionOrderKey struct{ *storeSpec }
+
+// taskSuppressionOrder returns the suppressionOrder of a store, or nil if it needs none.
+func taskSuppressionOrder(task *taskrunner.Task, s *storeSpec) *suppressionOrder {
+	n := s.suppression
+	if n == nil || !n.isBufferLookedUp || n.holdsUntilWindowCloses {
+		return nil
+	}
+	return taskrunner.Once(task, suppressionOrderKey{s}, func() *suppressionOrder {
+		return &suppressionOrder{
+			late:            taskLateReads(task),
+			node:            n,
+			dueTime:         taskDueTime(task),
+			highestDue:      task.OptionalTime(s.name + "/due"),
+			highestDeletion: task.OptionalTime(s.name + "/due-deletion"),
+		}
+	})
+}
+
+// recordEmission notes the change that the task is emitting. o may be nil.
+func (o *suppressionOrder) recordEmission(isDeletion bool) {
+	if o == nil {
+		return
+	}
+	*o.highestDue = max(*o.highestDue, *o.dueTime)
+	if isDeletion {
+		*o.highestDeletion = max(*o.highestDeletion, *o.dueTime)
+	}
+}
+
+// isChecking reports whether a lookup is in progress that must be checked. o may be nil.
+func (o *suppressionOrder) isChecking() bool {
+	return o != nil && o.late.isLookingUp() && o.late.task.KeepsTimestampOrder()
+}
+
+// latestDueTime returns when the last emitted change of a key may have been due. updatedAt is the
+// timestamp of its row, or 0 if the table has none and does not remember its deletion.
+func (o *suppressionOrder) latestDueTime(updatedAt moldau.Timestamp) moldau.Timestamp {
+	if updatedAt <= 0 {
+		return *o.highestDeletion
+	}
+	return min(*o.highestDue, saturate.Add(updatedAt, o.node.maxOutputDelay))
+}
+
+// isLookupBefore reports whether the current lookup is too old for an emitted change, because it was
+// delayed or is out of order.
+func (o *suppressionOrder) isLookupBefore(due moldau.Timestamp) bool {
+	if viewTime, ok := o.late.viewTime.Get(); ok { // the view hides all later changes
+		due = min(due, viewTime)
+	}
+	// A lookup that results from an emitted change happens when that is due.
+	return due > max(o.late.lookup.time, *o.dueTime)
+}
+
+// mayHoldDueChange reports whether the buffer may have a change that is due for the current lookup.
+func (o *suppressionOrder) mayHoldDueChange() bool {
+	earliest, ok, err := o.expiry.peek()
+	if err != nil {
+		o.late.task.Fail(o.node.name, err)
+	}
+	return ok && expiryTime(earliest) <= o.late.lookup.time-o.node.maxOutputDelay
+}
+
+// checkLookup checks the current lookup of key, if any.
 func (r *suppressedReader[K, V]) checkLookup(key K, which rowValue) error {
-	isLookup := which == currentValue && r.late.isLookingUp()
-	isChecked := r.buffer.highestDue != nil
-	if !isLookup || !isChecked || !r.late.task.KeepsTimestampOrder() {
+	order := r.buffer.order
+	if which != currentValue || !order.isChecking() {
 		return nil
 	}
 	precedesSuppression := r.late.isCheckingSuppression
@@ -27,20 +105,44 @@ func (r *suppressedReader[K, V]) checkLookup(key K, which rowValue) error {
 	}
 	// A later suppression sees only what this one has emitted.
 	missesChange := precedesSuppression && row.present && r.buffer.isDueForReader(row.value)
-	seesChangeEarly := !row.present && r.mayBeDueAfterLookup(updatedAt)
+	seesChangeEarly := !row.present && order.isLookupBefore(order.latestDueTime(updatedAt))
 	if missesChange || seesChangeEarly {
 		r.late.countLookupOutOfOrder()
 	}
 	return nil
 }
 
-// mayBeDueAfterLookup reports whether the current lookup may be too old for an emitted update, because
-// it was delayed or is out of order.
-func (r *suppressedReader[K, V]) mayBeDueAfterLookup(updatedAt moldau.Timestamp) bool {
-	due := min(*r.buffer.highestDue, saturate.Add(updatedAt, r.buffer.wait))
-	if viewTime, ok := r.late.viewTime.Get(); ok { // the view hides all later changes
-		due = min(due, viewTime)
+// tableSuppressions has the suppressions through which a table is read.
+type tableSuppressions struct {
+	all   []*suppressionOrder
+	inner []*suppressionOrder // those that precede another one
+}
+
+func (t Table[K, V]) openSuppressions(task *taskrunner.Task) (s tableSuppressions) {
+	var inputs []*node
+	for _, store := range t.backingStores() {
+		if order := taskSuppressionOrder(task, store); order != nil {
+			s.all = append(s.all, order)
+			inputs = append(inputs, order.node.parents...)
+		}
 	}
-	// A lookup that results from an emitted change happens when that is due.
-	return updatedAt > 0 && due > max(r.late.lookup.time, *r.buffer.dueTime)
+	for _, order := range s.all {
+		if slices.Contains(ancestorsInTask(inputs...), order.node) {
+			s.inner = append(s.inner, order)
+		}
+	}
+	return s
+}
+
+// checkScan checks the current lookup, if any, as if it had read all keys.
+func (s tableSuppressions) checkScan() {
+	for _, o := range s.all {
+		if !o.isChecking() {
+			return
+		}
+		missesChange := slices.Contains(s.inner, o) && o.mayHoldDueChange()
+		if missesChange || o.isLookupBefore(*o.highestDue) {
+			o.late.countLookupOutOfOrder()
+		}
+	}
 }

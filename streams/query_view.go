@@ -36,6 +36,7 @@ type TableView[K, V any] struct {
 	readTime         *moldau.Timestamp // of the task
 	late             *lateReads
 	order            tableOrder
+	suppressions     tableSuppressions
 	checkWindowOrder func(K)
 	check            func(K) error // nil if the keys of lookups are not checked
 	copyKey          func(K) K
@@ -68,6 +69,7 @@ func (t Table[K, V]) Open(c AnyContext) *TableView[K, V] {
 		readTime:         readTime,
 		late:             late,
 		order:            t.openOrder(task),
+		suppressions:     t.openSuppressions(task),
 		checkWindowOrder: t.openWindowOrderCheck(task),
 		check:            openLookupCheck[K](task, processor, t.out.node, store.name),
 		copyKey:          copier[K](),
@@ -177,6 +179,7 @@ func (v *TableView[K, V]) endScan() {
 	v.late.scan = activeLookup{}
 	v.beginRead()
 	v.order.checkScan()
+	v.suppressions.checkScan()
 	v.late.endLookup()
 }
 

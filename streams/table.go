@@ -47,6 +47,7 @@ type storeSpec struct {
 	hasReaders          bool                                // joins or processors read it, which extends retention
 	lookedUpTable       *node                               // its table, if that needs a lookupOrder
 	replacedRows        *replacedRowsSpec                   // nil unless its table has delayed lookups
+	suppression         *node                               // the operator whose buffer it is, or nil
 	openFor             moldau.Timestamp                    // how long a window is open; 0 means forever
 	retention           moldau.Timestamp                    // total window retention; 0 if not set
 	auxiliaryOf         *node                               // its writer if it is auxiliary (see newAuxiliaryStore)

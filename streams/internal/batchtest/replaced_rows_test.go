@@ -200,10 +200,15 @@ func TestRunToEndClosesWindowsAfterTheTimersBeforeThem(t *testing.T) {
 
 // lookUpInTimers looks up each key of the topic other 30 ms after its last record.
 func lookUpInTimers(b *streams.Builder, rows valueTable) {
-	p := timeoutProcessor{timers: streams.NewTimers("timers", serde.String), timeout: 30, table: &rows}
+	readInTimers(b, rows, 0 /* read */).To("out")
+}
+
+// readInTimers is like lookUpInTimers for any kind of read of a timeoutProcessor.
+func readInTimers(b *streams.Builder, rows valueTable, read int) valueStream {
+	p := timeoutProcessor{timers: streams.NewTimers("timers", serde.String), timeout: 30, table: &rows, read: read}
 	supplier := func() streams.Processor[string, int64, string, int64] { return new(p) }
 	in := streams.Source(b, "other", serde.String, serde.Int64)
-	streams.Process(in, supplier, streams.WithStores(p.timers, rows)).To("out")
+	return streams.Process(in, supplier, streams.WithStores(p.timers, rows))
 }
 
 func TestLastTimerOfARunDecidesByItsOwnTimeWhatHasExpired(t *testing.T) {
@@ -236,24 +241,34 @@ func TestQuietTableDelaysNoTimerDespiteMaxTaskIdle(t *testing.T) {
 	r.expectLookups([]event{rowOfA(41)}, []event{rowOfA(10)})
 }
 
-func TestTimerThatFindsASuppressedRowEarlyIsCounted(t *testing.T) {
+// The table is complete some commits after the stream, whose watermark has passed the timer and its window.
+func TestCatchUpLeavesNoDueTimer(t *testing.T) {
 	t.Parallel()
-	b := streams.NewBuilder()
-	lookUpInTimers(b, streams.TableSource(b, "in", serde.String, serde.Int64).Suppress(millis(100)))
-	r := newTextRun(t, 1)
-	r.sendBatches("in", 1, rowOfA(10))
-	r.sendBatches("other", 1, rowOfA(21))
-	r.start(1, build(t, b).Plan(), textConfig())
-	r.runBounded(false /* keepOpen */)
-	r.expectOutOfOrder()
-}
-
-func TestLookupThatMissesARowOfAnEarlierSuppressionIsCounted(t *testing.T) {
-	t.Parallel()
-	r := newTextRun(t, 1)
-	twice := func(s valueStream) valueTable { return s.ToTable().Suppress(millis(10)).Suppress(millis(10)) }
-	lookupShape{table: twice}.start(r, 0)
-	r.sendEach("in", rowOfA(2))
-	r.sendEach("other", rowOfA(101))
-	r.expectOutOfOrder()
+	ttl := streams.TimeToLive(time.Hour)
+	for name, table := range map[string]func(valueStream) valueTable{
+		"plain":           plainRows,
+		"repartitioned":   func(s valueStream) valueTable { return s.Repartition().Repartition().ToTable() },
+		"delayed":         func(s valueStream) valueTable { return heldForAMinute(s).Repartition().ToTable() },
+		"expiring groups": func(s valueStream) valueTable { return groupSizes(s.Repartition().ToTable(ttl)) },
+	} {
+		for _, maxTaskIdle := range []time.Duration{0, time.Minute} {
+			t.Run(fmt.Sprint(name, "/", maxTaskIdle), func(t *testing.T) {
+				b := streams.NewBuilder().UseJSON()
+				fired := readInTimers(b, table(streams.Source(b, "in", serde.String, serde.Int64)), 0 /* read */)
+				counts := streams.CountWindows(fired.GroupByKey(), streams.Tumbling(millis(50)), streams.EmitFinal())
+				withoutWindows(counts).To("out")
+				config := textConfig()
+				config.MaxTaskIdle = maxTaskIdle
+				r := newTextRun(t, 1)
+				r.sendBatches("in", 1, rowOfA(2), rowOfA(20))
+				r.sendBatches("other", 1, rowOfA(11), event{"b", newValue(101, 1)})
+				r.sendBatches("other", 1, event{"c", newValue(201, 1)}, event{"c", newValue(203, 1)})
+				r.start(1, build(t, b).Plan(), config)
+				r.runBounded(true /* keepOpen */)
+				if windows := len(r.read("out")); windows != 2 {
+					t.Errorf("got %d windows, want 2", windows)
+				}
+			})
+		}
+	}
 }

@@ -96,6 +96,7 @@ func heardAtEntry(name string) string { return hashedEntry(partitionEntryPrefix+
 func (c *sourceClock) producerDetails() entries {
 	details := make(entries)
 	maps.Copy(details, c.inactiveWriters)
+	c.addOrdinaryTimes(details)
 	for _, producer := range c.producers {
 		if producer.unlimited > producer.confirmed {
 			details[unlimitedEntry(producer.name)] = producer.unlimited

@@ -301,6 +301,8 @@ const (
 	jumpTimeEntry       = partitionEntryPrefix + "j"  // only if it is after the latest time
 	jumpStartEntry      = partitionEntryPrefix + "js" // the lowest timestamp in a series of unconfirmed jumps
 	jumpRecordsEntry    = partitionEntryPrefix + "jn" // the length of that series
+	ordinaryLatestEntry = partitionEntryPrefix + "lo" // the latest time of ordinary producers beside others
+	ordinaryJumpEntry   = partitionEntryPrefix + "jo" // replaces that if their last record is a jump
 	activeAtEntry       = partitionEntryPrefix + "a"
 	emptySinceEntry     = partitionEntryPrefix + "q"
 	advancedToEntry     = partitionEntryPrefix + "w"
@@ -338,13 +340,12 @@ func (p *inputPartition) addClockEntries(to entries) {
 	if times.jump > times.latest {
 		to[jumpTimeEntry] = times.jump
 	}
-	// With only ordinary producers, the times above are theirs. Just their series of unconfirmed
-	// jumps (run) remains to be saved.
-	if p.clock.hasOnlyOrdinaryProducers() {
-		if run := p.clock.producers[0].run; run.records > 0 {
-			to[jumpStartEntry] = run.start
-			to[jumpRecordsEntry] = moldau.Timestamp(run.records)
-		}
+	ordinary := p.clock.findProducer(ordinaryProducers)
+	if ordinary != nil && ordinary.run.records > 0 {
+		to[jumpStartEntry] = ordinary.run.start
+		to[jumpRecordsEntry] = moldau.Timestamp(ordinary.run.records)
+	}
+	if p.clock.hasOnlyOrdinaryProducers() { // the times above are theirs
 		return
 	}
 	for _, producer := range p.clock.producers {
@@ -378,20 +379,7 @@ func (t *Task) restoreClock(p *inputPartition, from entries) {
 	p.clock.holdingWriterHash = uint32(from[holdingWriterEntry])
 	p.clock.heldAt = times.confirmed
 	if len(p.clock.producers) == 0 && times.jump != moldau.NoTimestamp {
-		seenAt := now
-		// The time between bounded runs counts as time in which the producer was silent.
-		if p.clock.config.Bounded && p.clock.activeAt != moldau.NoTimestamp {
-			seenAt = p.clock.activeAt
-		}
-		ordinary := p.producer(ordinaryProducers, now)
-		ordinary.confirmed = times.confirmed
-		// The expected time of the last record is not committed. These two reproduce the committed
-		// times: they are equal unless that record was a jump, which then remains one.
-		ordinary.last = times.jump
-		ordinary.expected = times.latest
-		ordinary.confirmedAt = seenAt
-		ordinary.lastAt = seenAt
-		ordinary.run = jumpRun{start: from.get(jumpStartEntry), records: int64(from[jumpRecordsEntry])}
+		p.restoreOrdinaryProducers(times, from, now)
 	}
 	if s := t.worker.instance.poller.latest.Load(); s != nil {
 		_, p.clock.topicHasWriters = s.writers[p.queue.Topic]
@@ -408,7 +396,7 @@ func (p *inputPartition) restoreProducers(from entries, now moldau.Timestamp) {
 		} else if isDeadLetterWriter(name) {
 			p.producer(name, now).confirmed = at
 		} else {
-			p.producer(ordinaryProducers, now).confirmed = at
+			p.restoreOrdinaryProducers(committedOrdinaryTimes(from), from, now)
 		}
 	}
 	for _, producer := range p.clock.producers {
@@ -417,6 +405,45 @@ func (p *inputPartition) restoreProducers(from entries, now moldau.Timestamp) {
 			producer.heardAt = min(heardAt, now)
 		}
 	}
+}
+
+// restoreOrdinaryProducers gives the ordinary producers their committed times.
+func (p *inputPartition) restoreOrdinaryProducers(times partitionTimes, from entries, now moldau.Timestamp) {
+	seenAt := now
+	// The time between bounded runs counts as time in which the producer was silent.
+	if p.clock.config.Bounded && p.clock.activeAt != moldau.NoTimestamp {
+		seenAt = p.clock.activeAt
+	}
+	ordinary := p.producer(ordinaryProducers, now)
+	ordinary.confirmed = times.confirmed
+	// The expected time of the last record is not committed. These two reproduce the committed
+	// times: they are equal unless that record was a jump, which then remains one.
+	ordinary.last = times.jump
+	ordinary.expected = times.latest
+	ordinary.confirmedAt = seenAt
+	ordinary.lastAt = seenAt
+	ordinary.run = jumpRun{start: from.get(jumpStartEntry), records: int64(from[jumpRecordsEntry])}
+}
+
+// addOrdinaryTimes adds the unconfirmed time of the ordinary producers, if they share the partition with others.
+func (c *sourceClock) addOrdinaryTimes(to entries) {
+	ordinary := c.findProducer(ordinaryProducers)
+	if ordinary == nil || c.hasOnlyOrdinaryProducers() || ordinary.last <= ordinary.confirmed {
+		return
+	}
+	if ordinary.latest(c.config) == ordinary.last {
+		to[ordinaryLatestEntry] = ordinary.last
+	} else {
+		to[ordinaryJumpEntry] = ordinary.last
+	}
+}
+
+// committedOrdinaryTimes is the inverse of addOrdinaryTimes.
+func committedOrdinaryTimes(from entries) partitionTimes {
+	confirmed := from.get(producerEntryPrefix + ordinaryProducers)
+	latest := max(confirmed, from.get(ordinaryLatestEntry))
+	jump := max(latest, from.get(ordinaryJumpEntry))
+	return partitionTimes{confirmed: confirmed, latest: latest, jump: jump}
 }
 
 // committedTimes returns the committed result of inputPartition.times. Earlier versions and Kafka
