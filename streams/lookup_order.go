@@ -60,22 +60,23 @@ func taskLookupOrder(task *taskrunner.Task, s *storeSpec) *lookupOrder {
 // much by default. Without a limit, one wrong timestamp would inflate the count forever.
 const maxOrderLead = 3_600_000
 
-func (o *lookupOrder) raise(bound *moldau.Timestamp, ts moldau.Timestamp) {
+// raiseBound raises bound to ts, within maxOrderLead.
+func (l *lateReads) raiseBound(bound *moldau.Timestamp, ts moldau.Timestamp) {
 	if ts > *bound {
-		*bound = max(*bound, min(ts, o.late.task.Present()+maxOrderLead))
+		*bound = max(*bound, min(ts, l.task.Present()+maxOrderLead))
 	}
 }
 
 // recordLookup notes a lookup at ts. lookedUpAt is the field of the key's cache entry.
 func (o *lookupOrder) recordLookup(lookedUpAt *moldau.Timestamp, ts moldau.Timestamp) {
 	*lookedUpAt = max(*lookedUpAt, ts)
-	o.raise(o.highestLookup, ts)
+	o.late.raiseBound(o.highestLookup, ts)
 }
 
 // checkUpdate counts an update at ts as late if a lookup has missed it. lookedUpAt is the highest
 // lookup of its key. Equal timestamps have no defined order.
 func (o *lookupOrder) checkUpdate(ts, lookedUpAt moldau.Timestamp) {
-	o.raise(o.highestUpdate, ts)
+	o.late.raiseBound(o.highestUpdate, ts)
 	if ts < max(lookedUpAt, o.highestScan) {
 		o.late.countUpdateOutOfOrder(o.table)
 	}
@@ -141,9 +142,9 @@ func (c *entryCache[K, V]) checkUpdateOrder(entry *cacheEntry[K, V], ts moldau.T
 
 // forgetOrder moves the times of an entry that leaves the cache into the bounds.
 func (c *entryCache[K, V]) forgetOrder(entry *cacheEntry[K, V]) {
-	c.order.raise(&c.order.evictedLookup, entry.lookedUpAt)
+	c.order.late.raiseBound(&c.order.evictedLookup, entry.lookedUpAt)
 	if !entry.present {
-		c.order.raise(&c.order.evictedDeletion, entry.time)
+		c.order.late.raiseBound(&c.order.evictedDeletion, entry.time)
 	}
 }
 
@@ -179,8 +180,8 @@ func (t tableOrder) checkScanUntil(end moldau.Timestamp) {
 		if !o.late.isLookingUp() {
 			return
 		}
-		o.raise(&o.highestScan, min(o.late.lookup.time, end))
-		o.raise(o.highestLookup, o.highestScan)
+		o.late.raiseBound(&o.highestScan, min(o.late.lookup.time, end))
+		o.late.raiseBound(o.highestLookup, o.highestScan)
 		if !o.replaced.covers(o.late.lookup) {
 			o.checkLookup(min(*o.highestUpdate, end))
 		}
@@ -270,7 +271,7 @@ func openJoinOrder(task *taskrunner.Task, join, side *node) *joinOrder {
 
 func (j *joinOrder) recordChange(ts moldau.Timestamp, hasRow bool) {
 	if j != nil && !hasRow {
-		j.raise(j.highestDeletion, ts)
+		j.late.raiseBound(j.highestDeletion, ts)
 	}
 }
 

@@ -441,6 +441,7 @@ func (s *suppressBuffer[K, V]) process(r *Record[K, Change[V]]) error {
 	}
 	buffered := &row.value
 	if !row.present {
+		s.order.checkUpdate(r.Timestamp, old != nil)
 		row.present = true
 		*buffered = suppressedRecord{bufferTime: s.bufferTimeOf(r.Key, r.Timestamp), prior: old}
 		// An expiry key is the encoded time, followed by the serialized key.

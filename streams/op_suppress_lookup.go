@@ -16,7 +16,7 @@ type suppressionOrder struct {
 	expiry  *expiryIndex      // of the buffer; set when the operator opens
 	dueTime *moldau.Timestamp // of the change that the task is emitting, or NoTimestamp
 
-	// These are the highest times at which an emitted change was due. They are committed with the offsets.
+	// These are the highest times at which an emitted change was due. They are committed.
 	highestDue      *moldau.Timestamp
 	highestDeletion *moldau.Timestamp
 }
@@ -46,9 +46,24 @@ func (o *suppressionOrder) recordEmission(isDeletion bool) {
 	if o == nil {
 		return
 	}
-	*o.highestDue = max(*o.highestDue, *o.dueTime)
+	o.late.raiseBound(o.highestDue, *o.dueTime)
 	if isDeletion {
-		*o.highestDeletion = max(*o.highestDeletion, *o.dueTime)
+		o.late.raiseBound(o.highestDeletion, *o.dueTime)
+	}
+}
+
+// checkUpdate counts an update of an unbuffered key as late if it may belong to a change that has
+// been emitted already. o may be nil.
+func (o *suppressionOrder) checkUpdate(ts moldau.Timestamp, replacesRow bool) {
+	if o == nil {
+		return
+	}
+	lastDue := *o.highestDeletion
+	if replacesRow {
+		lastDue = *o.highestDue
+	}
+	if ts < lastDue {
+		o.late.countUpdateOutOfOrder(o.node.name)
 	}
 }
 

@@ -462,7 +462,7 @@ func (c *entryCache[K, V]) Save() error {
 		c.setStoreKey(entry)
 		if !entry.present {
 			if c.order != nil {
-				c.order.raise(c.order.highestDeletion, entry.time)
+				c.order.late.raiseBound(c.order.highestDeletion, entry.time)
 			}
 			if entry.stored { // otherwise the changelog needs no tombstone
 				c.store.Delete(c.key, entry.time)

@@ -28,7 +28,7 @@ type pendingUpdates struct {
 	tag   []byte
 	key   []byte // scratch
 
-	visibleTime *moldau.Timestamp // the highest timestamp of an update that is no longer pending
+	visibleTime *moldau.Timestamp // the highest timestamp of an update that earlier lookups may see
 }
 
 // updateRange has the numbers of the pending updates of a key.
@@ -93,6 +93,9 @@ func (p *pendingUpdates) add(key []byte, at moldau.Timestamp, replaced string) e
 		}
 		if last.time < at {
 			break
+		}
+		if last.time > at { // it becomes visible before its own time
+			taskLateReads(p.task).raiseBound(p.visibleTime, last.time)
 		}
 		update := decodePendingUpdate(last.value)
 		if update.memberExpiry.ok { // its number identifies its member, so it cannot be merged

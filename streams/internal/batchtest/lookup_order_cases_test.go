@@ -233,3 +233,23 @@ func TestLookupOfATimerIsChecked(t *testing.T) {
 		})
 	}
 }
+
+// Only the second join, which has a view, reads key a. Both updates are pending then.
+func TestLookupInAViewOfDisorderedUpdatesIsRightOrCounted(t *testing.T) {
+	t.Parallel()
+	b := streams.NewBuilder().UseJSON()
+	sums := streams.Source(b, "in", serde.String, serde.Int64).GroupByKey().Reduce(sum)
+	keepValue := func(v int64, _ streams.Opt[int64]) int64 { return v }
+	first := streams.LeftJoinTable(streams.Source(b, "other", serde.String, serde.Int64), sums, keepValue)
+	rekeyed := streams.SelectKey(first, func(string, int64) string { return "a" })
+	streams.LeftJoinTable(rekeyed, sums, pairWithOptional).To("out")
+	r := newTextRun(t, 1)
+	r.sendBatches("in", 2, rowOfA(150), rowOfA(90))
+	lookup := rowOfA(95)
+	r.sendBatches("other", 1, event{"b", lookup.value})
+	r.start(1, build(t, b).Plan(), textConfig())
+	r.runBounded(false /* keepOpen */)
+	if r.countOutOfOrder() == 0 {
+		r.expectLookups([]event{lookup}, []event{rowOfA(90)})
+	}
+}

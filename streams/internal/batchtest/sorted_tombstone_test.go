@@ -9,6 +9,7 @@ import (
 
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/state"
 )
 
@@ -50,7 +51,24 @@ func forEachTombstoneRun(t *testing.T, test func(r textRun, extract func(textStr
 	}
 }
 
-// Key a is looked up at the minutes 21, 23, 27 and 31.
+// lookUpAround sorts the updates, and looks up key a at the minutes 21, 23, 27 and 31.
+func (r textRun) lookUpAround(
+	updates string, config taskrunner.Config, extract func(textStream) textStream, pause func(),
+) {
+	b := streams.NewBuilder().SortInputs(10 * time.Minute)
+	rows := extract(textSource(b, "in")).ToTable()
+	streams.JoinTable(textSource(b, "other"), rows, keepRow).To("out")
+	r.start(1, build(r.t, b).Plan(), config)
+	for _, m := range []int{21, 23, 27, 31} {
+		r.put("other", 0, minute(m), "a")
+	}
+	for word := range strings.FieldsSeq(updates) {
+		r.putUpdate(word)
+		pause()
+	}
+	r.runBounded(false /* keepOpen */)
+}
+
 func TestLookupsAroundASortedTombstone(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -71,18 +89,7 @@ func TestLookupsAroundASortedTombstone(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			forEachTombstoneRun(t, func(r textRun, extract func(textStream) textStream, pause func()) {
-				b := streams.NewBuilder().SortInputs(10 * time.Minute)
-				rows := extract(textSource(b, "in")).ToTable()
-				streams.JoinTable(textSource(b, "other"), rows, keepRow).To("out")
-				r.start(1, build(r.t, b).Plan(), textConfig())
-				for _, m := range []int{21, 23, 27, 31} {
-					r.put("other", 0, minute(m), "a")
-				}
-				for word := range strings.FieldsSeq(c.updates) {
-					r.putUpdate(word)
-					pause()
-				}
-				r.runBounded(false /* keepOpen */)
+				r.lookUpAround(c.updates, textConfig(), extract, pause)
 				r.expectMinutes(c.found...)
 				r.expectLate(0)
 			})
@@ -140,4 +147,54 @@ func TestSortedTombstonesAreReleasedOnce(t *testing.T) {
 		}
 		r.expectLate(0)
 	})
+}
+
+func TestSortedTombstoneStaysBehindAGapInOrderedInput(t *testing.T) {
+	t.Parallel()
+	forEachTombstoneRun(t, func(r textRun, extract func(textStream) textStream, pause func()) {
+		config := textConfig()
+		config.MaxTimestampLead = 5 * time.Minute
+		r.lookUpAround("a20 b21 b60 a b61", config, extract, pause)
+		r.expectMinutes(21, 23, 27, 31)
+		r.expectLate(0)
+	})
+}
+
+func TestSortedTombstoneNearConsecutiveOutliersIsRightOrCounted(t *testing.T) {
+	t.Parallel()
+	for _, updates := range []string{
+		"a20 b25 b1000 b1001 a b26",
+		"a20 b25 b1000 a b1001 b26",
+		"a20 b1000 b1001 b25 a b26",
+	} {
+		t.Run(updates, func(t *testing.T) {
+			forEachTombstoneRun(t, func(r textRun, extract func(textStream) textStream, pause func()) {
+				r.lookUpAround(updates, textConfig(), extract, pause)
+				if r.countOutOfOrder() == 0 {
+					r.expectMinutes(21, 23)
+				}
+			})
+		})
+	}
+}
+
+// The last record exceeds the grace period by a millisecond, but no later one has been released.
+func TestSortedTombstonePrecedesARowAtTheLastReleasedTime(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	b := streams.NewBuilder().SortInputs(10*time.Minute - time.Millisecond)
+	textSource(b, "in").WithTimestampExtractor(minuteInValue).ToTable(streams.EmitEach()).ToStream().To("out")
+	r.start(1, build(t, b).Plan(), textConfig())
+	for word := range strings.FieldsSeq("a10 b30 b30 a a20") {
+		r.putUpdate(word)
+		r.settle()
+	}
+	r.runBounded(false /* keepOpen */)
+	rows := make(map[string]string)
+	for _, update := range r.read("out") {
+		rows[string(update.Key)] = string(update.Value)
+	}
+	if rows["a"] != "20" {
+		t.Errorf("got the rows %v, want 20 for key a", rows)
+	}
 }

@@ -3,6 +3,7 @@ package batchtest
 import (
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/serde"
@@ -79,4 +80,43 @@ func TestLookupThatMissesARowOfAnEarlierSuppressionIsCounted(t *testing.T) {
 	r.sendEach("in", rowOfA(2))
 	r.sendEach("other", rowOfA(101))
 	r.expectOutOfOrder()
+}
+
+// A batch job emits the update at 40 together with the first one, at 110.
+func TestUpdateThatMissesItsSuppressedChangeIsCounted(t *testing.T) {
+	t.Parallel()
+	for _, lookupTime := range []int64{51, 131} {
+		r := newTextRun(t, 1)
+		suppressed := func(s valueStream) valueTable { return s.ToTable().Suppress(millis(100)) }
+		lookupShape{table: suppressed}.start(r, 0)
+		r.sendEach("in", rowOfA(10), event{"b", newValue(120, 1)}, event{"b", newValue(122, 1)})
+		r.advance(idleTimeout)
+		r.sendEach("in", rowOfA(40))
+		r.sendEach("other", rowOfA(lookupTime))
+		r.expectOutOfOrder()
+	}
+}
+
+func TestFutureUpdatesDoNotMakeScansBehindSuppressLateForever(t *testing.T) {
+	t.Parallel()
+	b := streams.NewBuilder()
+	rows := streams.TableSource(b, "in", serde.String, serde.String).Suppress(time.Second)
+	scan := func(c *textContext, _ textRecord) error {
+		for _, err := range rows.Open(c).Prefix("a") {
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	textProcessor{process: scan}.addTo(textSource(b, "other"), streams.WithStores(rows))
+	r := newTextRun(t, 1)
+	r.start(1, build(t, b).Plan(), textConfig())
+	now := r.instances[0].now()
+	r.put("in", 0, now.AddDate(50, 0, 0), "z")
+	r.put("in", 0, now.AddDate(51, 0, 0), "z")
+	r.settle()
+	r.put("other", 0, now.Add(2*time.Hour), "a")
+	r.settle()
+	r.expectLate(0)
 }

@@ -195,10 +195,15 @@ func (s *sorter) bufferRecord() error {
 func (s *sorter) countIfLate(at moldau.Timestamp, explanation error) {
 	lastReleased := s.releaseTime - 1
 	if at < lastReleased {
-		s.task.In = s.reader
-		s.late.countOutOfOrder(explanation)
-		s.task.In = nil
+		s.countOutOfOrder(explanation)
 	}
+}
+
+// countOutOfOrder counts the current record of the reader.
+func (s *sorter) countOutOfOrder(explanation error) {
+	s.task.In = s.reader
+	s.late.countOutOfOrder(explanation)
+	s.task.In = nil
 }
 
 // updateLastTime sets s.lastTime for the current record of the reader.

@@ -53,7 +53,7 @@ func (s *sorter) correctTombstones() error {
 		return nil
 	}
 	if in.movesTime() {
-		if err := s.confirmTombstones(min(in.ownTime, in.clock.current.confirmed)); err != nil {
+		if err := s.confirmTombstones(in.ownTime); err != nil {
 			return err
 		}
 	}
@@ -71,18 +71,29 @@ func (s *sorter) correctTombstones() error {
 	return nil
 }
 
-// confirmTombstones compares the tombstones since the previous record with the time that the partition has reached.
-func (s *sorter) confirmTombstones(reached moldau.Timestamp) error {
-	for _, t := range s.buffer.tombstones.takeUnconfirmed() {
-		if t.row.time()-s.Grace <= reached {
-			continue
+// confirmTombstones compares the waiting tombstones with the time of the next record.
+func (s *sorter) confirmTombstones(next moldau.Timestamp) error {
+	waiting := s.buffer.tombstones
+	for _, t := range waiting.takeUnconfirmed() {
+		if t.row.time()-s.Grace > next {
+			if err := s.moveTombstone(t, t.withoutOutlier); err != nil {
+				return err
+			}
 		}
-		if err := s.moveTombstone(t, t.withoutOutlier); err != nil {
-			return err
-		}
+		waiting.confirm(t)
+	}
+	// Either this record is too old, or consecutive outliers have delayed a tombstone.
+	isWaiting := waiting.highestConfirmed >= s.releaseTime
+	if isWaiting && waiting.highestConfirmed-s.Grace > next {
+		waiting.highestConfirmed = moldau.NoTimestamp
+		s.countOutOfOrder(errTombstoneAheadOfRecord)
 	}
 	return nil
 }
+
+var errTombstoneAheadOfRecord = errors.New("an earlier tombstone has inherited a time that is more than the " +
+	"grace period of SortInputs after this record, so its row may be deleted too late; give tombstones a time " +
+	"of their own with WithRecordTimestampExtractor")
 
 var errTombstoneBehindSort = errors.New("this record shows that an earlier tombstone has inherited too late a " +
 	"time, and SortInputs has released other records meanwhile; give tombstones a time of their own with " +
@@ -108,6 +119,8 @@ type waitingTombstones struct {
 	byHash map[uint64][]*waitingTombstone // by record key, in the order of their rows
 	// unconfirmed has those that no record with a time of its own has followed.
 	unconfirmed map[moldau.Offset]*waitingTombstone
+	// highestConfirmed is the highest time among the others, since a record has last contradicted it.
+	highestConfirmed moldau.Timestamp
 }
 
 type waitingTombstone struct {
@@ -118,9 +131,10 @@ type waitingTombstone struct {
 
 func newWaitingTombstones() *waitingTombstones {
 	return &waitingTombstones{
-		seed:        maphash.MakeSeed(),
-		byHash:      make(map[uint64][]*waitingTombstone),
-		unconfirmed: make(map[moldau.Offset]*waitingTombstone),
+		seed:             maphash.MakeSeed(),
+		byHash:           make(map[uint64][]*waitingTombstone),
+		unconfirmed:      make(map[moldau.Offset]*waitingTombstone),
+		highestConfirmed: moldau.NoTimestamp,
 	}
 }
 
@@ -187,6 +201,17 @@ func (w *waitingTombstones) takeUnconfirmed() (all []*waitingTombstone) {
 	return all
 }
 
+func (w *waitingTombstones) confirm(t *waitingTombstone) {
+	delete(w.unconfirmed, t.row.offset())
+	if t.row.time() > t.earliest { // otherwise it cannot have an earlier time
+		w.highestConfirmed = max(w.highestConfirmed, t.row.time())
+	}
+}
+
 func (w *waitingTombstones) confirmBefore(end moldau.Offset) {
-	maps.DeleteFunc(w.unconfirmed, func(offset moldau.Offset, _ *waitingTombstone) bool { return offset < end })
+	for offset, t := range w.unconfirmed {
+		if offset < end {
+			w.confirm(t)
+		}
+	}
 }
