@@ -38,8 +38,9 @@ TEST_GOFLAGS := $(GOFLAGS) -tags=synctests \
 	$(foreach p,$(NOT_INLINED),"-gcflags=github.com/moldau/moldau/$(p)=-l -dwarf=false")
 
 # Rarer garbage collections save a fifth of the time of the compiler and the linters. The limit is for
-# the linters and the tests of streams.
-RARE_GC := GOGC=400 GOMEMLIMIT=3GiB
+# the linters and the tests of streams. It must stay well above the 3 GB that the compiler keeps alive
+# for streams/internal/batchtest, or that collects all the time. With little memory, use JOBS=1.
+RARE_GC := GOGC=400 GOMEMLIMIT=5GiB
 
 # Many tests wait for timeouts, so one more package runs than there are cores.
 JOBS      ?= $(shell expr $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)
