@@ -277,3 +277,15 @@ func windowEvents(rows map[windowID]int64) (all []event) {
 	}
 	return sortByTime(all)
 }
+
+func batchDeduplicate(events []event, within int64) (kept []event) {
+	keptAt := make(map[string]int64)
+	for _, e := range sortByTime(events) {
+		at, isSeen := keptAt[e.key]
+		if !isSeen || timeOf(e.value)-at > within {
+			keptAt[e.key] = timeOf(e.value)
+			kept = append(kept, e)
+		}
+	}
+	return kept
+}

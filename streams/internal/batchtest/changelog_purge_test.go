@@ -2,6 +2,7 @@ package batchtest
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -109,5 +110,28 @@ func TestFutureWindowDoesNotBlockThePurge(t *testing.T) {
 				r.expectAll(2 + rounds)
 			})
 		}
+	}
+}
+
+func TestTooManyFutureWindowsForAPurgeAreLogged(t *testing.T) {
+	t.Parallel()
+	b := streams.NewBuilder()
+	streams.CountWindows(byKey(textSource(b, "in")), streams.Tumbling(time.Minute), streams.Materialized("n"))
+	config := textConfig()
+	log := captureLog(&config)
+	r := newTextRun(t, 1)
+	r.start(1, build(t, b).Plan(), config)
+	largeKey := strings.Repeat("k", 100<<10)
+	for n := range 50 {
+		r.put("in", 0, minute(5_000_000+n), largeKey)
+		r.putBacklog(0)
+	}
+	for n := 1; n <= 5; n++ {
+		r.elapsed += time.Minute
+		r.putBacklog(10 * n)
+		r.settle()
+	}
+	if !strings.Contains(log.String(), "app-n-changelog cannot be purged") {
+		t.Errorf("the log is %.500q", log)
 	}
 }

@@ -40,6 +40,7 @@ type generatedOutput struct {
 	topic, text string
 	want        []event
 	delayed     bool // it is complete only at the end of a bounded run
+	hasLookups  bool // it depends on the order of the input
 	table       bool // only the last value of each key counts
 }
 
@@ -64,6 +65,7 @@ type generator struct {
 	tableTopics  []string
 	input        []inputEvent // in order of arrival
 	outputs      []generatedOutput
+	lookupCount  int
 	wantWithout  func(late []event) []event // see someLate
 }
 
@@ -100,6 +102,7 @@ func (g *generator) String() string {
 
 func (g *generator) addOutput(depth int) {
 	o := generatedOutput{topic: fmt.Sprint("out", len(g.outputs))}
+	earlierLookups := g.lookupCount
 	if g.IntN(5) == 0 {
 		unchanged := func(s *generatedStream) *generatedStream { return s }
 		t := g.table(depth, unchanged)
@@ -120,7 +123,9 @@ func (g *generator) addOutput(depth int) {
 		o.want = s.want
 		o.delayed = s.delayed
 	}
-	g.outputs, g.topics = append(g.outputs, o), append(g.topics, o.topic)
+	o.hasLookups = g.lookupCount > earlierLookups
+	g.outputs = append(g.outputs, o)
+	g.topics = append(g.topics, o.topic)
 }
 
 func (g *generator) addInput(topic string, e event, arrival int64) {
@@ -131,13 +136,15 @@ func (g *generator) addInput(topic string, e event, arrival int64) {
 // isOrdered reports whether the records arrive in timestamp order, as lookups and folds require.
 func (g *generator) isOrdered() bool { return g.sorted || (g.disorder == 0 && !g.breaksOrder()) }
 
+const firstInputTime = 1000
+
 // addTopic generates an input topic. Some are sparse, and some end early.
 func (g *generator) addTopic() (string, []event) {
 	topic := fmt.Sprint("in", len(g.topics))
 	oneIn := []int{2, 3, 3, 25}[g.IntN(4)]
 	end := []int64{1240, 1240, 1240, 1100}[g.IntN(4)]
 	var events []event
-	for at := int64(1000); at < end; at++ {
+	for at := int64(firstInputTime); at < end; at++ {
 		if g.IntN(oneIn) == 0 {
 			e := event{keyOf(g.Uint32(), g.keys), newValue(at, g.Uint32())}
 			events = append(events, e)
@@ -145,12 +152,15 @@ func (g *generator) addTopic() (string, []event) {
 		}
 	}
 	if g.outliers > 0 {
-		at := 1000 + g.Int64N(end-1000)
+		at := firstInputTime + g.Int64N(end-firstInputTime)
 		if g.boundedLead && len(events) > 1 { // a lead is measured from a confirmed time, which takes two records
 			at = max(at, timeOf(events[1].value)+g.disorder+1)
 		}
 		key := keyOf(g.Uint32(), g.keys)
 		lead := outlierLead + 2000*int64(len(g.topics)) // outliers at the same time would confirm each other
+		if g.realTime {
+			lead = 600 + 300*int64(len(g.topics))
+		}
 		for n := range int64(g.outliers) {
 			e := event{key, newValue(at+lead+n, g.Uint32())}
 			events = append(events, e)
@@ -167,7 +177,7 @@ func (g *generator) source() *generatedStream {
 	}
 	topic, events := g.addTopic()
 	s := &generatedStream{
-		Stream:  streams.Source(g.b, topic, serde.String, serde.Int64),
+		Stream:  g.streamSource(g.b, topic),
 		want:    events,
 		text:    topic,
 		origins: 1 << len(g.sources),
@@ -202,6 +212,10 @@ func derive(
 // stream returns an operator's input, which passes up to three repartition topics.
 func (g *generator) stream(depth int, mayDelay bool) *generatedStream {
 	s := g.operator(g.IntN(depth+1), mayDelay)
+	hasDefinedOrder := s.unique && !s.delayed && g.isOrdered()
+	if g.changes && hasDefinedOrder && g.IntN(5) == 0 {
+		s = g.deduplicate(s)
+	}
 	switch g.IntN(8) {
 	case 4:
 		identity := func(_ context.Context, _ string, v int64) (int64, error) { return v, nil }
@@ -241,6 +255,7 @@ func (g *generator) operator(depth int, mayDelay bool) *generatedStream {
 		return g.loop(depth - 1)
 	}
 	if g.delays && mayDelay && g.IntN(3) > 0 {
+		g.lookupCount++
 		return g.delayedLookup(depth - 1)
 	}
 	switch n := g.IntN(10); {
@@ -250,6 +265,7 @@ func (g *generator) operator(depth int, mayDelay bool) *generatedStream {
 	case n <= 7 && g.versioned && mayDelay:
 		return g.versionedLookup(depth - 1)
 	case (n <= 3 && g.isOrdered()) || (n <= 7 && g.lookups):
+		g.lookupCount++
 		return g.lookup(depth - 1)
 	case n <= 6 || !mayDelay:
 		return g.join(depth-1, mayDelay)
@@ -383,11 +399,15 @@ func addValue(_ string, v, aggregate int64) int64 { return sum(aggregate, v) }
 // table returns a table whose input streams have passed adapt.
 func (g *generator) table(depth int, adapt func(*generatedStream) *generatedStream) generatedTable {
 	kind := g.IntN(7)
+	// A table applies the updates of a key by offset, so only their own partition has to be in order.
+	hasOrderedPartitions := g.disorder == 0 && g.outliers == 0
+	readsChanges := g.changes && (g.sorted || hasOrderedPartitions) && g.IntN(2) == 0
+	if readsChanges {
+		return g.changedTable()
+	}
 	if kind == 0 && g.isOrdered() {
 		topic, events := g.addTopic()
-		g.tableTopics = append(g.tableTopics, topic)
-		return generatedTable{streams.TableSource(g.b, topic, serde.String, serde.Int64), events,
-			"table(" + topic + ")"}
+		return g.tableSource(topic, events)
 	}
 	s := adapt(g.stream(depth, false))
 	switch isOrdered := s.unique && g.isOrdered(); {
@@ -470,7 +490,7 @@ func (g *generator) windows(depth int) *generatedStream {
 	inputs := []*generatedStream{g.stream(depth, true)}
 	size := 2 + g.Int64N(20)
 	kind := g.IntN(6)
-	if g.days && kind == 2 { // sliding windows start a millisecond after a record
+	if g.unit() > time.Millisecond && kind == 2 { // sliding windows start a millisecond after a record
 		kind = 0
 	}
 	if kind >= 4 {

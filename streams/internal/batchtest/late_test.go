@@ -85,14 +85,47 @@ func (r *scenarioRun) check(read func(topic string) []record.Record) error {
 			return fmt.Errorf("%w: %d are counted, and %d are in the late stream",
 				errWrongLateCount, counted, len(late))
 		}
+		if err := r.checkOnlyOvertakenAreLate(late); err != nil {
+			return err
+		}
 	case (r.late == oneLate || r.lookups) && counted > 0:
 		r.lateRecords = counted
-		return nil
+		return r.compareUnaffected(read)
 	case hasDisorderedLoops && counted == r.countOutOfOrder(): // markRepetitions must be right all the same
 	case counted > 0:
 		return fmt.Errorf("%w: %d are counted, want none", errWrongLateCount, counted)
 	}
 	return r.compare(true, read)
+}
+
+// checkOnlyOvertakenAreLate returns an error for a late record that no earlier one is ahead of by more than
+// the grace period.
+func (r *scenarioRun) checkOnlyOvertakenAreLate(late []event) error {
+	isOvertaken := make(map[int64]bool) // by value, because the topology changes the keys
+	var highest int64
+	for _, e := range r.input {
+		isOvertaken[e.value] = timeOf(e.value) < highest-r.disorder
+		highest = max(highest, timeOf(e.value))
+	}
+	for _, e := range late {
+		if !isOvertaken[e.value] {
+			return fmt.Errorf("%w: the record at %d is in order", errWrongLateCount, timeOf(e.value))
+		}
+	}
+	return nil
+}
+
+// compareUnaffected checks the outputs that the late records cannot have changed. A straggler affects those
+// that read its topic, and other disorder only those with lookups.
+func (r *scenarioRun) compareUnaffected(read func(topic string) []record.Record) (err error) {
+	for _, o := range r.outputs {
+		isReadStraggler := func(e inputEvent) bool { return e.straggler && strings.Contains(o.text, e.topic) }
+		hasDisorderedLookups := r.lookups && o.hasLookups
+		if !hasDisorderedLookups && !slices.ContainsFunc(r.input, isReadStraggler) {
+			err = errors.Join(err, o.compare(read))
+		}
+	}
+	return err
 }
 
 // metricTotal returns the sum of a counter over all instances, including their earlier runs.

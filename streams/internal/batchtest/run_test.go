@@ -286,19 +286,28 @@ func (g *generator) compare(atEnd bool, read func(topic string) []record.Record)
 		if o.delayed && !atEnd {
 			continue
 		}
-		got := decodeEvents(read(o.topic))
-		if o.table {
-			got = lastByKey(got)
-		}
-		missing, extra := subtractEvents(o.want, got), subtractEvents(got, o.want)
-		if len(missing)+len(extra) > 0 {
-			err = errors.Join(err,
-				fmt.Errorf("%w in %s (at the end: %v): of %d records, %d are missing %v, and %d are extra %v",
-					errWrongOutput, o.topic, atEnd, len(o.want), len(missing), missing[:min(5, len(missing))],
-					len(extra), extra[:min(5, len(extra))]))
-		}
+		err = errors.Join(err, o.compare(read))
+	}
+	if err != nil && !atEnd {
+		return fmt.Errorf("before the end: %w", err)
 	}
 	return err
+}
+
+func (o generatedOutput) compare(read func(topic string) []record.Record) error {
+	got := decodeEvents(read(o.topic))
+	if o.table {
+		got = lastByKey(got)
+	}
+	missing := subtractEvents(o.want, got)
+	extra := subtractEvents(got, o.want)
+	if len(missing)+len(extra) == 0 {
+		return nil
+	}
+	return fmt.Errorf("%w in %s: of %d records, %d are missing %v, and %d are extra %v",
+		errWrongOutput, o.topic, len(o.want),
+		len(missing), missing[:min(5, len(missing))],
+		len(extra), extra[:min(5, len(extra))])
 }
 
 func decodeEvents(records []record.Record) (all []event) {

@@ -4,16 +4,15 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/internal/cluster/memory"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
-	"github.com/moldau/moldau/streams/serde"
 )
 
 var (
@@ -41,6 +40,10 @@ type scenario struct {
 	versioned    bool // versioned tables are looked up with a grace period
 	sorted       bool // the topology has SortInputs, so that all operators get ordered input
 	delays       bool // timers and held records look up tables, and tables are suppressed
+	realTime     bool // timestamps count seconds and follow the wall clock, so sparse partitions become idle
+	advances     bool // Config.AdvanceWhenIdle is set; it needs realTime
+	extracted    bool // the sources have timestamp extractors, and the records the time of their arrival
+	changes      bool // many tables are read from topics with tombstones, and streams are deduplicated
 	late         lateness
 }
 
@@ -49,6 +52,8 @@ const (
 	maxLead        = 10 * time.Second
 	widePartitions = 1000
 	idleTimeout    = time.Minute
+	// realIdleTimeout is the default of Config.IdleTimeout.
+	realIdleTimeout = 10 * time.Second
 )
 
 // A tick is a record that the sources filter out. It moves the watermark past all other records.
@@ -68,7 +73,15 @@ func (s scenario) unit() time.Duration {
 	if s.days {
 		return 24 * time.Hour
 	}
+	if s.realTime {
+		return time.Second
+	}
 	return time.Millisecond
+}
+
+// timeAt returns the time that has the given number of units.
+func (s scenario) timeAt(units int64) time.Time {
+	return time.UnixMilli(units * s.unit().Milliseconds())
 }
 
 func TestImperfectInput(t *testing.T) {
@@ -77,45 +90,58 @@ func TestImperfectInput(t *testing.T) {
 		t.Skip("takes seconds")
 	}
 	for name, s := range map[string]scenario{
-		"lagging":          {lagging: true},
-		"skewed":           {skewed: true},
-		"outliers":         {outliers: 1, lagging: true},
-		"one partition":    {outliers: 1, partitions: 1},
-		"runs of outliers": {outliers: 15, partitions: 1, boundedLead: true},
-		"outages":          {lagging: true, outages: true},
-		"rare":             {rare: true},
-		"wide":             {partitions: widePartitions},
-		"chained":          {chained: true, lagging: true},
-		"months":           {days: true},
-		"arrival order":    {arrivalOrder: true, lagging: true},
-		"hangs":            {arrivalOrder: true, hangs: true, lagging: true},
-		"hangs in loops":   {arrivalOrder: true, hangs: true, loops: true},
-		"loops":            {loops: true, lagging: true, outliers: 1},
-		"unordered loops":  {loops: true, arrivalOrder: true, lagging: true},
-		"jittered loops":   {loops: true, jitter: true, lagging: true, outliers: 1},
-		"lagging lookups":  {lookups: true, lagging: true},
-		"jittered lookups": {lookups: true, jitter: true},
-		"outlier lookups":  {lookups: true, outliers: 1},
-		"chained lookups":  {lookups: true, chained: true},
-		"one late lookup":  {lookups: true, late: oneLate},
-		"lagging versions": {versioned: true, lagging: true, outliers: 1},
-		"chained versions": {versioned: true, chained: true, jitter: true},
-		"sorted lag":       {sorted: true, lagging: true, jitter: true},
-		"sorted skew":      {sorted: true, skewed: true, outliers: 1},
-		"sorted outages":   {sorted: true, lagging: true, outages: true},
-		"sorted and rare":  {sorted: true, lagging: true, rare: true},
-		"sorted and wide":  {sorted: true, jitter: true, partitions: widePartitions},
-		"sorted chain":     {sorted: true, chained: true, lagging: true},
-		"sorted loops":     {sorted: true, loops: true, jitter: true, lagging: true, outliers: 1},
-		"sorted, one late": {sorted: true, late: oneLate},
-		"sorted delays":    {sorted: true, delays: true, jitter: true, lagging: true},
-		"lagging delays":   {lookups: true, delays: true, lagging: true},
-		"one late delay":   {lookups: true, delays: true, late: oneLate},
-		"one late":         {late: oneLate, partitions: 1},
-		"late and lagging": {late: someLate, lagging: true, outages: true},
-		"late outliers":    {late: someLate, outliers: 3, partitions: 1},
-		"late and chained": {late: someLate, chained: true},
-		"late months":      {late: someLate, days: true, partitions: 1},
+		"lagging":           {lagging: true},
+		"skewed":            {skewed: true},
+		"outliers":          {outliers: 1, lagging: true},
+		"one partition":     {outliers: 1, partitions: 1},
+		"runs of outliers":  {outliers: 15, partitions: 1, boundedLead: true},
+		"outages":           {lagging: true, outages: true},
+		"rare":              {rare: true},
+		"wide":              {partitions: widePartitions},
+		"chained":           {chained: true, lagging: true},
+		"months":            {days: true},
+		"arrival order":     {arrivalOrder: true, lagging: true},
+		"hangs":             {arrivalOrder: true, hangs: true, lagging: true},
+		"hangs in loops":    {arrivalOrder: true, hangs: true, loops: true},
+		"loops":             {loops: true, lagging: true, outliers: 1},
+		"unordered loops":   {loops: true, arrivalOrder: true, lagging: true},
+		"jittered loops":    {loops: true, jitter: true, lagging: true, outliers: 1},
+		"lagging lookups":   {lookups: true, lagging: true},
+		"jittered lookups":  {lookups: true, jitter: true},
+		"outlier lookups":   {lookups: true, outliers: 1},
+		"chained lookups":   {lookups: true, chained: true},
+		"one late lookup":   {lookups: true, late: oneLate},
+		"lagging versions":  {versioned: true, lagging: true, outliers: 1},
+		"chained versions":  {versioned: true, chained: true, jitter: true},
+		"sorted lag":        {sorted: true, lagging: true, jitter: true},
+		"sorted skew":       {sorted: true, skewed: true, outliers: 1},
+		"sorted outages":    {sorted: true, lagging: true, outages: true},
+		"sorted and rare":   {sorted: true, lagging: true, rare: true},
+		"sorted and wide":   {sorted: true, jitter: true, partitions: widePartitions},
+		"sorted chain":      {sorted: true, chained: true, lagging: true},
+		"sorted loops":      {sorted: true, loops: true, jitter: true, lagging: true, outliers: 1},
+		"sorted, one late":  {sorted: true, late: oneLate},
+		"sorted delays":     {sorted: true, delays: true, jitter: true, lagging: true},
+		"lagging delays":    {lookups: true, delays: true, lagging: true},
+		"one late delay":    {lookups: true, delays: true, late: oneLate},
+		"real time":         {realTime: true, changes: true},
+		"real-time jitter":  {realTime: true, jitter: true, advances: true},
+		"real-time skew":    {realTime: true, skewed: true, rare: true},
+		"real-time chain":   {realTime: true, chained: true, advances: true},
+		"real-time sort":    {realTime: true, sorted: true, jitter: true, changes: true},
+		"future outliers":   {realTime: true, outliers: 1},
+		"future versions":   {realTime: true, outliers: 1, versioned: true, extracted: true, advances: true},
+		"future and sorted": {realTime: true, outliers: 1, sorted: true, extracted: true, advances: true},
+		"changes":           {changes: true, extracted: true},
+		"delayed changes":   {changes: true, extracted: true, delays: true},
+		"lagging changes":   {changes: true, extracted: true, lagging: true, lookups: true},
+		"sorted changes":    {changes: true, extracted: true, lagging: true, sorted: true},
+		"extracted chain":   {extracted: true, chained: true, lagging: true},
+		"one late":          {late: oneLate, partitions: 1},
+		"late and lagging":  {late: someLate, lagging: true, outages: true},
+		"late outliers":     {late: someLate, outliers: 3, partitions: 1},
+		"late and chained":  {late: someLate, chained: true},
+		"late months":       {late: someLate, days: true, partitions: 1},
 	} {
 		seeds := *scenarioSeeds
 		if s.partitions == widePartitions {
@@ -146,6 +172,53 @@ func TestImperfectInput(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestMixedImperfections is like TestImperfectInput for random scenarios in which no record may be late.
+func TestMixedImperfections(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+	for seed := range 10 * *scenarioSeeds {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			t.Parallel()
+			s := randomScenario(seed)
+			r := runScenario(t, seed, s, idleTimeout)
+			if err := r.check(r.read); err != nil {
+				t.Errorf("%+v\n%d instances, %v\n%v", s, len(r.instances), r.generator, err)
+			}
+		})
+	}
+}
+
+func randomScenario(seed uint64) scenario {
+	random := rand.New(rand.NewPCG(seed, 1))
+	oneIn := func(n int) bool { return random.IntN(n) == 0 }
+	s := scenario{
+		realTime:  oneIn(2),
+		extracted: oneIn(2),
+		changes:   oneIn(2),
+		jitter:    oneIn(3),
+		sorted:    oneIn(3),
+		chained:   oneIn(4),
+		versioned: oneIn(5),
+		skewed:    oneIn(6),
+		rare:      oneIn(8),
+	}
+	s.arrivalOrder = !s.sorted && oneIn(6)
+	if oneIn(3) {
+		s.outliers = 1
+	}
+	if s.realTime { // a producer that lags or is cut off would be idle
+		s.advances = oneIn(2)
+		return s
+	}
+	s.lagging = oneIn(2)
+	s.outages = oneIn(5)
+	s.delays = oneIn(4)
+	s.loops = oneIn(5)
+	return s
 }
 
 // TestLaggingProducersCanFail shows that the comparison fails if lagging partitions count as idle.
@@ -230,11 +303,11 @@ func (r *scenarioRun) startUpstream(config taskrunner.Config) {
 	g := &generator{Rand: r.Rand, b: streams.NewBuilder()}
 	for _, topic := range r.streamTopics {
 		g.topics = append(g.topics, rawPrefix+topic)
-		in := streams.Source(g.b, rawPrefix+topic, serde.String, serde.Int64)
+		in := r.streamSource(g.b, rawPrefix+topic)
 		in.Filter(func(_ string, v int64) bool { return !isTick(v) }).To(topic)
 	}
 	config.Application = "upstream"
-	r.upstream = &generatedRun{generator: g, t: r.t, cluster: r.cluster}
+	r.upstream = &generatedRun{generator: g, t: r.t, cluster: r.cluster, elapsed: r.elapsed}
 	r.upstream.start(generatedPartitions, build(r.t, g.b).Plan(), config)
 }
 
@@ -249,8 +322,25 @@ func (r *scenarioRun) send(e inputEvent) {
 		r.settle()
 	}
 	one := e.record()
+	if isDeletion(e.value) {
+		one.Value = nil
+	} else if r.extracted {
+		one.Timestamp = moldau.Timestamp(e.arrival)
+	}
 	one.Timestamp *= moldau.Timestamp(r.unit().Milliseconds())
 	r.sendTo(e.topic, e.partition, one)
+	r.followArrival(e.arrival)
+}
+
+// followArrival sets the wall clock to the arrival time of a record, if the scenario runs in real time.
+func (r *scenarioRun) followArrival(arrival int64) {
+	if !r.realTime {
+		return
+	}
+	r.elapsed = r.timeAt(arrival).Sub(fixedTime())
+	if r.upstream != nil {
+		r.upstream.elapsed = r.elapsed
+	}
 }
 
 func (r *scenarioRun) takeRandomStep() {
@@ -279,13 +369,17 @@ func (r *scenarioRun) takeRandomStep() {
 // runScenario runs a generated topology until the ticks have closed all its windows.
 func runScenario(t *testing.T, seed uint64, s scenario, timeout time.Duration) *scenarioRun {
 	g := generate(seed, s)
+	if s.realTime {
+		timeout = realIdleTimeout
+	}
 	config := taskrunner.Config{
-		Application:    application,
-		CommitInterval: time.Hour,
-		ExactlyOnce:    true,
-		IdleTimeout:    timeout,
-		ArrivalOrder:   s.arrivalOrder,
-		UnrelatedClock: s.days,
+		Application:     application,
+		CommitInterval:  time.Hour,
+		ExactlyOnce:     true,
+		IdleTimeout:     timeout,
+		AdvanceWhenIdle: s.advances,
+		ArrivalOrder:    s.arrivalOrder,
+		UnrelatedClock:  s.days,
 	}
 	if s.boundedLead {
 		config.MaxTimestampLead = maxLead
@@ -300,6 +394,7 @@ func runScenario(t *testing.T, seed uint64, s scenario, timeout time.Duration) *
 		instances = 2 + int(seed%2)
 		config.Clock = newSkippingClock()
 	}
+	r.followArrival(firstInputTime)
 	r.start(instances, build(t, g.b).Plan(), config)
 	r.instances[0].fetchesOneBatch = true
 	if s.chained && len(g.streamTopics) > 0 {
@@ -308,10 +403,15 @@ func runScenario(t *testing.T, seed uint64, s scenario, timeout time.Duration) *
 	maxStep := 40
 	if s.partitions == widePartitions || seed%4 == 3 {
 		maxStep = len(g.input)
+	} else if s.realTime {
+		maxStep = 6
 	}
 	input := g.input
 	sendMore := func() {
 		count := min(len(input), 1+g.IntN(maxStep))
+		for count < len(input) && isDeletion(input[count].value) { // it shares a batch with its predecessor
+			count++
+		}
 		for _, e := range input[:count] {
 			r.send(e)
 		}
@@ -327,17 +427,21 @@ func runScenario(t *testing.T, seed uint64, s scenario, timeout time.Duration) *
 	r.sendTicks()
 	if r.upstream != nil {
 		r.upstream.settle()
+		if s.realTime { // as below, the ticks may not confirm each other
+			textRun{r.upstream}.advance(timeout)
+		}
 		r.settle()
 		r.elapsed += timeout // some partitions may never have had a record
 	}
-	if s.outages || s.sorted {
+	if s.outages || s.sorted || s.realTime {
 		// After long outages, a tick is no jump in some partitions. It then does not confirm those of the others.
 		// Sorted records also wait for the partitions of tables, of which only one gets a tick.
 		r.settle()
 		r.elapsed += timeout
 	}
 	r.settle()
-	if s.sorted && s.loops { // behind a processor that has forwarded nothing, the ticks close no window
+	// The ticks close no window behind a processor that has forwarded nothing, or an extractor that never sees them.
+	if (s.sorted && s.loops) || (s.chained && s.extracted) {
 		textRun{r.generatedRun}.runBounded(false /* keepOpen */)
 	}
 	return r
@@ -354,14 +458,17 @@ func (r *scenarioRun) sendTicks() {
 	}
 	if r.sorted {
 		for _, topic := range r.tableTopics { // a table drops a record without a key
-			r.sendTo(topic, 0, record.Record{Timestamp: tickTime})
+			tick := event{value: newValue(tickTime, 1)}.record()
+			tick.Key = nil
+			tick.Timestamp = moldau.Timestamp(r.timeAt(tickTime).UnixMilli())
+			r.sendTo(topic, 0, tick)
 		}
 	}
 	for _, topic := range r.streamTopics {
 		for p := range r.partitionsOf(topic) {
 			for n := range ticks {
 				tick := event{key: "a", value: newValue(tickTime+n*1000, 1)}
-				r.send(inputEvent{event: tick, topic: topic, partition: p})
+				r.send(inputEvent{event: tick, topic: topic, partition: p, arrival: timeOf(tick.value)})
 			}
 		}
 	}

@@ -160,6 +160,40 @@ func TestSortedTombstoneStaysBehindAGapInOrderedInput(t *testing.T) {
 	})
 }
 
+func TestMaxTimestampLeadCorrectsATombstoneNearConsecutiveOutliers(t *testing.T) {
+	t.Parallel()
+	for _, updates := range []string{
+		"a20 b25 b1000 b1001 a b26",
+		"a20 b25 b1000 a b1001 b26",
+		"a20 b25 b1000 b1001 a b1002 c b1003 b26",
+		"a20 b21 b1000 b1001 b25 a b26",
+	} {
+		t.Run(updates, func(t *testing.T) {
+			forEachTombstoneRun(t, func(r textRun, extract func(textStream) textStream, pause func()) {
+				config := textConfig()
+				config.MaxTimestampLead = 5 * time.Minute
+				r.lookUpAround(updates, config, extract, pause)
+				r.expectMinutes(21, 23)
+				r.expectLate(0)
+			})
+		})
+	}
+}
+
+// The last record is behind both the released records and a waiting tombstone.
+func TestStragglerBehindASortedTombstoneCountsOnce(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	b := streams.NewBuilder().SortInputs(10 * time.Minute)
+	textSource(b, "in").WithTimestampExtractor(minuteInValue).To("out")
+	r.start(1, build(t, b).Plan(), textConfig())
+	for word := range strings.FieldsSeq("a10 b30 b31 a b32 c5") {
+		r.putUpdate(word)
+		r.settle()
+	}
+	r.expectLate(1)
+}
+
 func TestSortedTombstoneNearConsecutiveOutliersIsRightOrCounted(t *testing.T) {
 	t.Parallel()
 	for _, updates := range []string{

@@ -60,3 +60,19 @@ func TestJumpWarningNamesBothPartitions(t *testing.T) {
 		}
 	})
 }
+
+// In a single partition, the records move the watermark, and no poll does.
+func TestOffsetsHaveTheCurrentWatermark(t *testing.T) {
+	forEachGrouping(t, func(t *testing.T, plan *taskrunner.Plan) {
+		r := newTextRun(t, 1)
+		r.start(1, plan, textConfig())
+		for _, m := range []int{0, 1, 30, 31} {
+			r.put("in", 0, minute(m), "a")
+			r.settle()
+		}
+		operator := r.instances[0].runner.Watermarks()[0].Operator
+		if got := r.committedTime("!" + operator); !got.Equal(minute(30)) {
+			t.Errorf("the offsets have the watermark %v, want %v", got, minute(30))
+		}
+	})
+}

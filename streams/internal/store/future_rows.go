@@ -2,6 +2,7 @@ package store
 
 import (
 	"encoding/binary"
+	"errors"
 	"slices"
 
 	"github.com/moldau/moldau"
@@ -15,6 +16,9 @@ import (
 
 // minFutureLead is how far, in milliseconds, a row must at least be ahead of the event time to be copied.
 const minFutureLead = 3_600_000
+
+var errTooManyFutureRows = errors.New("its store has too many rows with times in the future; reject such " +
+	"timestamps with Config.MaxTimestampLead, and reset the application unless those rows expire soon")
 
 // CopyFutureRows copies the rows that keep the oldest prefix of an open store from expiring. eventTime is the
 // time of the task. If it returns true, the task must commit.
@@ -32,8 +36,14 @@ func (s *Store) CopyFutureRows(eventTime, now moldau.Timestamp) (needsCommit boo
 	}
 	s.hasSoughtFutureRows = true
 	rows, areAll, err := s.readRowsAfter(horizon, now)
-	if err != nil || !areAll {
+	if err != nil {
 		return false, err
+	}
+	if !areAll {
+		if s.prefixes[0].latest > now+minFutureLead { // otherwise some input lags, and will catch up
+			s.Warn("changelog "+s.ChangelogTopic()+" cannot be purged, and keeps growing", errTooManyFutureRows)
+		}
+		return false, nil
 	}
 	for n := range rows {
 		s.addToChangelog(&rows[n])

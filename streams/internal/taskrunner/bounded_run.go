@@ -206,6 +206,9 @@ func (r *runReporter) report(s *progressSnapshot) {
 		if awaited := s.awaitedApplications(); len(awaited) > 0 {
 			attrs = []any{"awaited_upstream", awaited}
 		}
+		if buffered := s.sortBufferRecords(); buffered > 0 {
+			attrs = append(attrs, "records_waiting_in_sort", buffered)
+		}
 		r.instance.log("reached the end of the input; windows that the watermark has not passed stay open", nil,
 			attrs...)
 	case s.isComplete():

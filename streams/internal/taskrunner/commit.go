@@ -103,6 +103,7 @@ func (w *Worker) commit() error {
 				return err
 			}
 		}
+		t.refreshWatermarkEntries()
 		// Commit every input, even if its position is unchanged: the offset commit is how the group
 		// coordinator fences a member that was removed.
 		for _, in := range t.inputs {

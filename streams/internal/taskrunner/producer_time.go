@@ -65,6 +65,9 @@ type jumpRun struct {
 // isSink reports whether the producer is the output of an upstream application.
 func (t *producerTime) isSink() bool { return t.name != ordinaryProducers && !t.writesDeadLetters() }
 
+// isJumping reports whether the last records are a jumpRun.
+func (t *producerTime) isJumping() bool { return t.run.records > 0 }
+
 func compareProducerTimes(a, b *producerTime) int { return cmp.Compare(a.confirmed, b.confirmed) }
 
 // confirm compares the last record with the timestamp of the next one. It raises the confirmed time

@@ -62,8 +62,8 @@ func newSortBuffer(store *Store, now func() moldau.Timestamp) *sortBuffer {
 	return &sortBuffer{store: store, now: now, oldestAdded: maxTimestamp, skipped: noSortKey()}
 }
 
-// scan sets b.count and the indexes from the store.
-func (b *sortBuffer) scan() error {
+// scan sets b.count and the indexes from the store. Tombstones after lastConfirmed stay unconfirmed.
+func (b *sortBuffer) scan(lastConfirmed moldau.Timestamp) error {
 	b.count = 0
 	var r record.Record
 	var lastWithOwnTime moldau.Offset
@@ -80,7 +80,7 @@ func (b *sortBuffer) scan() error {
 		return true, nil
 	})
 	if b.tombstones != nil {
-		b.tombstones.confirmBefore(lastWithOwnTime)
+		b.tombstones.confirmBefore(lastWithOwnTime, lastConfirmed)
 	}
 	return err
 }
@@ -137,6 +137,7 @@ func (b *sortBuffer) move(from, to sortKey) error {
 	b.removed = append(b.removed, from)
 	b.added = append(b.added, sortRow{key: to, value: value})
 	b.oldestAdded = min(b.oldestAdded, to.time())
+	b.store.TrackWriteOnce(sortRowOverhead + len(value))
 	return nil
 }
 

@@ -35,6 +35,7 @@ type sorter struct {
 	reader      *Input
 	buffer      *sortBuffer
 	late        *DropCounters
+	lateCause   error            // why the current record of the reader is late, or nil
 	releaseTime moldau.Timestamp // is committed as inputProgress.floor
 	// The reader takes the records in chunks of limited size; see mayStartChunk.
 	chunkBytes int
@@ -112,7 +113,7 @@ func (t *Task) openSorter(p *inputPartition, committed entries) error {
 	} else if wasSorted { // otherwise a tool may have erased the count
 		return nil
 	}
-	return s.buffer.scan()
+	return s.buffer.scan(s.timeBeforeJump())
 }
 
 // bufferRecords moves up to limit records from the topics into the stores, and adds their number to *n.
@@ -180,7 +181,8 @@ func (s *sorter) bufferRecord() error {
 	if err := s.correctTombstones(); err != nil {
 		return err
 	}
-	s.countIfLate(in.Time, errBehindSort)
+	s.markIfLate(in.Time, errBehindSort)
+	s.countIfLate()
 	size := s.buffer.add(&in.raw, in.Time, s.inheritedBounds())
 	s.chunkBytes += size
 	s.updateLastTime()
@@ -191,19 +193,23 @@ func (s *sorter) bufferRecord() error {
 	return nil
 }
 
-// countIfLate counts a record that is buffered with the time at, if later ones were released.
-func (s *sorter) countIfLate(at moldau.Timestamp, explanation error) {
+// markIfLate sets s.lateCause if records after the time at were released.
+func (s *sorter) markIfLate(at moldau.Timestamp, cause error) {
 	lastReleased := s.releaseTime - 1
 	if at < lastReleased {
-		s.countOutOfOrder(explanation)
+		s.lateCause = cause
 	}
 }
 
-// countOutOfOrder counts the current record of the reader.
-func (s *sorter) countOutOfOrder(explanation error) {
+// countIfLate counts the current record of the reader once, even if it is late for several causes.
+func (s *sorter) countIfLate() {
+	if s.lateCause == nil {
+		return
+	}
 	s.task.In = s.reader
-	s.late.countOutOfOrder(explanation)
+	s.late.countOutOfOrder(s.lateCause)
 	s.task.In = nil
+	s.lateCause = nil
 }
 
 // updateLastTime sets s.lastTime for the current record of the reader.

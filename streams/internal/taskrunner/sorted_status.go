@@ -60,3 +60,11 @@ func (s *sorter) logStall(event string, latest *progressSnapshot) {
 	s.task.worker.instance.log(event, errSortStalled, "partition", s.reader.queue.TopicPartition,
 		"records", s.buffer.count, "held_by", status.HeldBy, "upstream", status.Upstream)
 }
+
+// sortBufferRecords returns the number of records that wait in the sorters of all instances.
+func (s *progressSnapshot) sortBufferRecords() (total int64) {
+	for id := range s.inputPartitions() {
+		total += int64(s.partitions[id].entries[bufferedRecordsEntry])
+	}
+	return total
+}

@@ -11,7 +11,8 @@ import (
 
 // With a timestamp extractor, a tombstone inherits the time of its predecessor. While it waits in a
 // sortBuffer, two kinds of later records move it to an earlier time. See docs/adr/0098.
-//   - The next record with a time of its own shows that the predecessor was an outlier.
+//   - The next record with a time of its own shows that the predecessor was an outlier. During a
+//     jump beyond Config.MaxTimestampLead, that is the record that confirms or ends the jump.
 //   - A record of its key, which the tombstone must not delete, has an earlier time.
 
 // tombstoneBounds says how far a tombstone may move. It is stored with the tombstone.
@@ -52,7 +53,7 @@ func (s *sorter) correctTombstones() error {
 	if waiting == nil || len(waiting.byHash) == 0 {
 		return nil
 	}
-	if in.movesTime() {
+	if in.movesTime() && !in.clock.current.isJumping() {
 		if err := s.confirmTombstones(in.ownTime); err != nil {
 			return err
 		}
@@ -71,6 +72,15 @@ func (s *sorter) correctTombstones() error {
 	return nil
 }
 
+// timeBeforeJump returns the time of the partition if a jump awaits confirmation, or else maxTimestamp.
+func (s *sorter) timeBeforeJump() moldau.Timestamp {
+	ordinary := s.reader.clock.findProducer(ordinaryProducers)
+	if ordinary == nil || !ordinary.isJumping() {
+		return maxTimestamp
+	}
+	return ordinary.confirmed
+}
+
 // confirmTombstones compares the waiting tombstones with the time of the next record.
 func (s *sorter) confirmTombstones(next moldau.Timestamp) error {
 	waiting := s.buffer.tombstones
@@ -86,7 +96,7 @@ func (s *sorter) confirmTombstones(next moldau.Timestamp) error {
 	isWaiting := waiting.highestConfirmed >= s.releaseTime
 	if isWaiting && waiting.highestConfirmed-s.Grace > next {
 		waiting.highestConfirmed = moldau.NoTimestamp
-		s.countOutOfOrder(errTombstoneAheadOfRecord)
+		s.lateCause = errTombstoneAheadOfRecord
 	}
 	return nil
 }
@@ -104,7 +114,7 @@ func (s *sorter) moveTombstone(t *waitingTombstone, to moldau.Timestamp) error {
 	if to >= t.row.time() {
 		return nil
 	}
-	s.countIfLate(to, errTombstoneBehindSort)
+	s.markIfLate(to, errTombstoneBehindSort)
 	if t.row.time() < s.releaseTime {
 		return nil
 	}
@@ -117,7 +127,7 @@ func (s *sorter) moveTombstone(t *waitingTombstone, to moldau.Timestamp) error {
 type waitingTombstones struct {
 	seed   maphash.Seed
 	byHash map[uint64][]*waitingTombstone // by record key, in the order of their rows
-	// unconfirmed has those that no record with a time of its own has followed.
+	// unconfirmed has those that have yet to be compared with a later record.
 	unconfirmed map[moldau.Offset]*waitingTombstone
 	// highestConfirmed is the highest time among the others, since a record has last contradicted it.
 	highestConfirmed moldau.Timestamp
@@ -208,9 +218,10 @@ func (w *waitingTombstones) confirm(t *waitingTombstone) {
 	}
 }
 
-func (w *waitingTombstones) confirmBefore(end moldau.Offset) {
+// confirmBefore confirms the tombstones below the offset end, up to the time last.
+func (w *waitingTombstones) confirmBefore(end moldau.Offset, last moldau.Timestamp) {
 	for offset, t := range w.unconfirmed {
-		if offset < end {
+		if offset < end && t.row.time() <= last {
 			w.confirm(t)
 		}
 	}

@@ -341,7 +341,7 @@ func (p *inputPartition) addClockEntries(to entries) {
 		to[jumpTimeEntry] = times.jump
 	}
 	ordinary := p.clock.findProducer(ordinaryProducers)
-	if ordinary != nil && ordinary.run.records > 0 {
+	if ordinary != nil && ordinary.isJumping() {
 		to[jumpStartEntry] = ordinary.run.start
 		to[jumpRecordsEntry] = moldau.Timestamp(ordinary.run.records)
 	}

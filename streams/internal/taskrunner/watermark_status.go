@@ -58,7 +58,7 @@ func (i *Instance) Watermarks() []OperatorWatermark {
 	return all
 }
 
-// reportWatermarks makes the task's watermarks visible to Instance.Watermarks.
+// reportWatermarks makes the task's watermarks visible to Instance.Watermarks, and adds them to the next commit.
 func (t *Task) reportWatermarks(s *progressSnapshot) {
 	var all []OperatorWatermark
 	for _, sorter := range t.sorters {
@@ -114,11 +114,27 @@ func (t *Task) setWatermarkEntries(w OperatorWatermark) {
 	if !hasRoom {
 		return
 	}
-	*t.metadataEntry(timeName) = w.Time // the clock has requested a commit if this is new
+	*t.metadataEntry(timeName) = w.Time // whatever has advanced it has requested a commit
 	heldBy := moldau.Timestamp(crc32.ChecksumIEEE([]byte(w.HeldBy.Topic)))<<32 | moldau.Timestamp(w.HeldBy.Partition)
 	if entry := t.metadataEntry(heldByName); *entry != heldBy {
 		*entry = heldBy
 		t.commitNeeded = true
+	}
+}
+
+// refreshWatermarkEntries must run before a commit, whose records may have advanced the watermarks since
+// they were reported. What holds them back is known only after the next poll.
+func (t *Task) refreshWatermarkEntries() {
+	refresh := func(operator string, to moldau.Timestamp) {
+		if entry := t.metadata[watermarkEntryPrefix+operator]; entry != nil {
+			*entry = to
+		}
+	}
+	for _, s := range t.sorters {
+		refresh(s.Store, s.releaseTime)
+	}
+	for _, c := range slices.Backward(t.clocks) { // the first clock of an operator counts
+		refresh(c.reportedName(), c.reportedWatermark())
 	}
 }
 
