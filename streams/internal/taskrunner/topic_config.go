@@ -94,6 +94,9 @@ func CheckTopicConfigs(p *Plan, configs TopicConfigs) error {
 // longer than that config can read a row and miss its deletion.
 const minTombstoneRetention = time.Hour
 
+// unlimitedTimestampAge is Kafka's default for message.timestamp.before.max.ms.
+const unlimitedTimestampAge = "9223372036854775807"
+
 func checkTopicConfig(key, value string, required map[string]string) error {
 	value = strings.TrimSpace(value)
 	switch key {
@@ -108,6 +111,11 @@ func checkTopicConfig(key, value string, required map[string]string) error {
 	case "unclean.leader.election.enable", "remote.log.delete.on.disable":
 		if !strings.EqualFold(value, "false") {
 			return errors.New("it must be false")
+		}
+	case "message.timestamp.before.max.ms":
+		if value != unlimitedTimestampAge {
+			return fmt.Errorf("it must be %s, because the records of a backlog and of old rows keep their "+
+				"timestamps", unlimitedTimestampAge)
 		}
 	case "delete.retention.ms":
 		ms, err := strconv.ParseInt(value, 10, 64)
@@ -188,8 +196,9 @@ func (i *Instance) correctUnsafeConfigs(ctx context.Context, current map[string]
 	wanted := i.wantedConfigs()
 	for _, topic := range slices.Sorted(maps.Keys(wanted)) {
 		changes := map[string]string{ // Kafka's defaults
-			"unclean.leader.election.enable": "false",
-			"remote.log.delete.on.disable":   "false",
+			"unclean.leader.election.enable":  "false",
+			"remote.log.delete.on.disable":    "false",
+			"message.timestamp.before.max.ms": unlimitedTimestampAge,
 		}
 		if strings.Contains(wanted[topic]["cleanup.policy"], "compact") {
 			changes["delete.retention.ms"] = "86400000"
