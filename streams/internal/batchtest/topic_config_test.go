@@ -20,6 +20,7 @@ func TestStartCorrectsUnsafeConfigs(t *testing.T) {
 		{key: "delete.retention.ms", value: "7200000", want: "7200000"},
 		{key: "unclean.leader.election.enable", value: "true", want: "false"},
 		{key: "remote.log.delete.on.disable", value: "true", want: "false"},
+		{key: "message.timestamp.before.max.ms", value: "3600000", want: "9223372036854775807"},
 	} {
 		if err := r.cluster.SetConfigs(t.Context(), changelog, map[string]string{c.key: c.value}); err != nil {
 			t.Fatal(err)

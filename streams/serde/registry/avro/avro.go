@@ -4,7 +4,8 @@
 // Go types map to Avro as in github.com/twmb/avro: struct fields have tags such as `avro:"name"`, a
 // pointer is a union with null, and time.Time is a timestamp. map[string]any holds any record.
 //
-// A union of several records needs the Go type any. If a schema has such a union, each value of a
+// A union of several types besides null needs the Go type any. It is ambiguous if one of them is a
+// record, map, enum, fixed or logical type. If a schema has an ambiguous union, each value of a
 // union that is read into an any carries the name of its type, as in Avro's JSON encoding:
 // map[string]any{"acme.Paid": record}. For a union at the top of a schema, see [registry.Union].
 package avro
@@ -73,8 +74,8 @@ type format[T any] struct {
 func newFormat[T any](schema *avro.Schema) *format[T] {
 	root := schema.Root()
 	f := &format[T]{schema: schema, name: fullName(root), aliases: fullAliases(root), isRecord: isRecord(root)}
-	if hasUnionOfRecords(root, make(map[string]bool)) {
-		// Without its name, a record would be written again as the first type that has its fields.
+	if hasAmbiguousUnion(root) {
+		// Without its name, a value would be written again as the first type that accepts it.
 		f.decodeOpts = []avro.Opt{avro.TaggedUnions()}
 	}
 	return f

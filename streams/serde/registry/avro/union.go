@@ -124,31 +124,37 @@ func (f format[T]) unknownType(name string) error {
 		registry.ErrUnknownType, name, f.name)
 }
 
-// hasUnionOfRecords reports whether a union in n has several record types. records has the names of
-// the records that were defined before n.
-func hasUnionOfRecords(n *avro.SchemaNode, records map[string]bool) bool {
+// hasAmbiguousUnion reports whether n contains a union in which a Go value may fit several branches.
+func hasAmbiguousUnion(n *avro.SchemaNode) bool {
 	if n == nil {
 		return false
 	}
-	if isRecord(n) {
-		name := fullName(n)
-		records[name] = true
-		records[name[strings.LastIndex(name, ".")+1:]] = true
-	}
-	count := 0
+	choices := 0
+	mayShareGoType := false
 	for i := range n.Branches {
 		b := &n.Branches[i]
-		if hasUnionOfRecords(b, records) {
+		if hasAmbiguousUnion(b) {
 			return true
 		}
-		if isRecord(b) || records[b.Type] {
-			count++
+		if b.Type != "null" {
+			choices++
 		}
+		mayShareGoType = mayShareGoType || !hasOwnGoType(b)
 	}
-	inField := slices.ContainsFunc(n.Fields, func(f avro.SchemaField) bool {
-		return hasUnionOfRecords(&f.Type, records)
-	})
-	return count > 1 || inField || hasUnionOfRecords(n.Items, records) || hasUnionOfRecords(n.Values, records)
+	if choices > 1 && mayShareGoType {
+		return true
+	}
+	inField := slices.ContainsFunc(n.Fields, func(f avro.SchemaField) bool { return hasAmbiguousUnion(&f.Type) })
+	return inField || hasAmbiguousUnion(n.Items) || hasAmbiguousUnion(n.Values)
+}
+
+// hasOwnGoType reports whether the encoder recognizes a branch by the Go type of its values.
+func hasOwnGoType(n *avro.SchemaNode) bool {
+	return n.LogicalType == "" && (isPrimitive(n.Type) || n.Type == "array")
+}
+
+func isPrimitive(name string) bool {
+	return slices.Contains([]string{"null", "boolean", "int", "long", "float", "double", "bytes", "string"}, name)
 }
 
 func isRecord(n *avro.SchemaNode) bool { return n.Type == "record" || n.Type == "error" }
