@@ -47,12 +47,13 @@ func Serde[T any](c *registry.Client, schema string, opts ...registry.Option) (s
 // parse parses s after its references.
 func parse(s registry.Schema) (*avro.Schema, error) {
 	var types avro.SchemaCache
+	defined := definitions{signatures: make(map[string]string)}
 	for _, r := range s.AllReferences() {
-		if _, err := types.Parse(r.Text, laxNames()); err != nil {
+		if _, err := types.Parse(defined.withoutRepeats(r.Text), laxNames()); err != nil {
 			return nil, fmt.Errorf("invalid Avro schema: reference %s: %w", r.Name, err)
 		}
 	}
-	parsed, err := types.Parse(s.Text, laxNames())
+	parsed, err := types.Parse(defined.withoutRepeats(s.Text), laxNames())
 	if err != nil {
 		return nil, fmt.Errorf("invalid Avro schema: %w", err)
 	}

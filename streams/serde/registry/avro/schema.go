@@ -11,10 +11,10 @@ import (
 
 // fullName returns the name of a named type with its namespace, or "" for other types.
 func fullName(n *avro.SchemaNode) string {
-	if n.Namespace == "" || n.Name == "" || strings.Contains(n.Name, ".") {
-		return n.Name
+	if n.Name == "" {
+		return ""
 	}
-	return n.Namespace + "." + n.Name
+	return qualify(n.Name, n.Namespace)
 }
 
 // isBytes reports whether s is the primitive type bytes. Confluent's serdes write such a value
