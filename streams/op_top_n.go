@@ -264,6 +264,7 @@ type ranker[G, K, V any] struct {
 	*topN[G, K, V]
 	top      *tableWriter[G, []KeyValue[K, V]]   // the result
 	all      *entryCache[string, KeyValue[K, V]] // the ranking
+	heads    *rankingHeads[KeyValue[K, V]]       // the first keys of its groups
 	readTime *moldau.Timestamp                   // the task's reads skip the rows that have expired by this time
 	groups   serde.Serde[G]
 	keys     serde.Serde[K]
@@ -288,13 +289,14 @@ func (t *topN[G, K, V]) open(task *taskrunner.Task, o *options) *ranker[G, K, V]
 		keys:     bindForInProcessUse(t.rows.keys),
 		dropped:  task.DropCounters(n.name),
 	}
+	r.heads = newRankingHeads(r.all, t.n)
 	if t.retention > 0 {
 		ttl := t.windowLifetime()
 		r.clock = task.Clock(n.name, t.result.store.name, 0 /* lag */)
 		// Both expiries share the clock's backlog, so one may overwrite that of the other. That is
 		// harmless, because their removals emit nothing.
 		r.topExpiry = openRowExpiry(task, n, r.top.cache, ttl, r.clock, r.top.cache.remove)
-		r.allExpiry = openRowExpiry(task, n, r.all, ttl, r.clock, r.all.remove)
+		r.allExpiry = openRowExpiry(task, n, r.all, ttl, r.clock, r.removeRow)
 		r.clock.OnAdvance(r.removeExpired)
 	}
 	return r
@@ -305,6 +307,11 @@ func (r *ranker[G, K, V]) removeExpired() error {
 		return err
 	}
 	return r.allExpiry.removeDue()
+}
+
+func (r *ranker[G, K, V]) removeRow(entry *cacheEntry[string, KeyValue[K, V]]) {
+	r.all.remove(entry)
+	r.heads.recordWrite(entry.rawKey, false /* isPresent */)
 }
 
 func (r *ranker[G, K, V]) process(in *Record[G, Change[KeyValue[K, V]]]) error {
@@ -370,6 +377,7 @@ func (r *ranker[G, K, V]) write(rankKey string, row Opt[KeyValue[K, V]], ts mold
 	r.all.markDirty(entry)
 	entry.value, entry.present = row.Get()
 	entry.time = ts
+	r.heads.recordWrite(rankKey, row.ok)
 	return nil
 }
 
@@ -404,7 +412,7 @@ func (r *ranker[G, K, V]) updateTop(
 	}
 	// Read expired rows too, because the stored top keeps a row until its tombstone arrives.
 	*r.readTime = moldau.NoTimestamp
-	top, err := r.readTop(r.all, prefix)
+	top, err := r.heads.readTop(prefix)
 	if err != nil {
 		return err
 	}

@@ -76,6 +76,39 @@ func testTopN[S streams.Score](t *testing.T, rank func(string, int64) (string, S
 	}
 }
 
+// TestTopNOfALargeGroup lets a group outgrow its cached keys, and then deletes its highest rows.
+func TestTopNOfALargeGroup(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs many random cases")
+	}
+	t.Parallel()
+	rank := func(_ string, v int64) (string, int64) { return "all", v }
+	b := streams.NewBuilder().UseJSON()
+	streams.TopN(streams.TableSource(b, "in", serde.String, serde.Int64), 3, rank).ToStream().To("out")
+	d := startDriver(t, b)
+	in := streamtest.Input(d, "in", serde.String, serde.Int64)
+	out := streamtest.Output(d, "out", serde.String, serde.JSON[[]rankedRow]())
+	rows := make(map[string]int64)
+	r := rand.New(rand.NewPCG(1, 2))
+	var want []rankedRow
+	for i := range 800 {
+		isShrinking := i%400 >= 150
+		if isShrinking && len(want) > 0 && r.IntN(5) > 0 {
+			key := want[r.IntN(len(want))].Key
+			in.SendRecord(numberRecord{Key: key, NullValue: true})
+			delete(rows, key)
+		} else {
+			key := fmt.Sprint(r.IntN(300))
+			rows[key] = r.Int64N(100)
+			in.SendRecord(numberRecord{Key: key, Value: rows[key]})
+		}
+		want = batchTop(rows, rank)["all"]
+		if got := streamtest.Latest(out)["all"]; !slices.Equal(got, want) {
+			t.Fatalf("after %d updates the top is %v, want %v", i+1, got, want)
+		}
+	}
+}
+
 // TestTopNWindows ranks sums that rise and fall, over input that is out of order within the grace
 // period, live and as a backlog.
 func TestTopNWindows(t *testing.T) {
