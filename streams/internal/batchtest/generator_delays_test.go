@@ -25,6 +25,20 @@ func TestDelaysInMemory(t *testing.T) {
 	}
 }
 
+// TestSortedDelaysInMemory is like TestDelaysInMemory for input that is out of order, and SortInputs.
+func TestSortedDelaysInMemory(t *testing.T) {
+	t.Parallel()
+	for seed := range *generatedSeeds / 4 {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			t.Parallel()
+			s := scenario{delays: true, sorted: true, jitter: true}
+			if err := runGenerated(t, seed, s, func(*taskrunner.Plan) {}); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}
+
 // delayedLookup returns a lookup with odd timestamps in a table with even ones.
 func (g *generator) delayedLookup(depth int) *generatedStream {
 	if !g.isOrdered() && !g.lookups {

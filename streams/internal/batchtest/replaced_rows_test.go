@@ -272,3 +272,60 @@ func TestCatchUpLeavesNoDueTimer(t *testing.T) {
 		}
 	}
 }
+
+// forEachTimerTable runs a test with a table of the topic in, with and without repartition topics.
+func forEachTimerTable(t *testing.T, test func(*testing.T, *streams.Builder)) {
+	for name, table := range map[string]func(valueStream) valueTable{
+		"plain":         plainRows,
+		"repartitioned": func(s valueStream) valueTable { return s.Repartition().Repartition().ToTable() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := streams.NewBuilder()
+			lookUpInTimers(b, table(streams.Source(b, "in", serde.String, serde.Int64)))
+			test(t, b)
+		})
+	}
+}
+
+// When the input becomes idle, one commit makes the deletion due and lets the watermark pass the timer.
+func TestTimerWaitsForTheSortedUpdatesOfItsTable(t *testing.T) {
+	t.Parallel()
+	forEachTimerTable(t, func(t *testing.T, b *streams.Builder) {
+		plan := build(t, b.SortInputs(0)).Plan()
+		for _, polls := range []int{1, 2} { // a cut takes two polls
+			config := textConfig()
+			config.CommitInterval = time.Second
+			r := newTextRun(t, 1)
+			r.start(1, plan, config)
+			updates := []event{rowOfA(10), rowOfA(20), deletionOfA(40)}
+			r.sendEach("other", rowOfA(11), event{"b", newValue(101, 1)})
+			r.sendEach("in", updates...)
+			r.elapsed += idleTimeout
+			i := r.instances[0]
+			for range polls {
+				r.must(i.runner.PollOnce(i.now()))
+			}
+			r.settle()
+			r.expectLookups([]event{rowOfA(41)}, updates)
+		}
+	})
+}
+
+func TestTimerFollowsAnUpdateWithItsOwnTime(t *testing.T) {
+	t.Parallel()
+	for _, sorts := range []bool{false, true} {
+		forEachTimerTable(t, func(t *testing.T, b *streams.Builder) {
+			if sorts {
+				b.SortInputs(0)
+			}
+			r := newTextRun(t, 1)
+			updates := []event{rowOfA(10), rowOfA(20), deletionOfA(41)}
+			r.sendBatches("in", 1, updates...)
+			r.sendBatches("other", 1, rowOfA(11), event{"b", newValue(101, 1)})
+			r.start(1, build(t, b).Plan(), textConfig())
+			r.settle()
+			r.sendEach("in", rowOfA(100))
+			r.expectLookups([]event{rowOfA(41)}, updates)
+		})
+	}
+}

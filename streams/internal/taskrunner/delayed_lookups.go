@@ -61,13 +61,15 @@ func (t *Task) limitByRecords(c *Clock, s *progressSnapshot, target moldau.Times
 
 func (t *Task) progressTowards(target awaitedTarget, c *Clock, s *progressSnapshot) moldau.Timestamp {
 	limit := target.time
-	isNewEnough := func(candidate *cut) bool { return candidate.sequence >= target.cutSequence }
+	// No cut covers sorted input, because the target may result from a later release time than the cut has.
+	isSorted := t.worker.instance.plan.SortsInputs
+	coversTarget := func(candidate *cut) bool { return !isSorted && candidate.sequence >= target.cutSequence }
 	for _, p := range t.inputs {
 		if !slices.Contains(c.InOrderWith, p.source.Flow) {
 			continue
 		}
 		for _, in := range p.lanes {
-			limit = min(limit, in.timeProcessed(s, isNewEnough))
+			limit = min(limit, in.timeProcessed(s, coversTarget))
 		}
 	}
 	return max(limit, moldau.NoTimestamp)
@@ -79,6 +81,16 @@ func (c *Clock) ignoresRecordsOf(f *Flow) bool {
 	return slices.ContainsFunc(c.InOrderWith, mayOvertake) && !slices.Contains(c.Watermark.Sources, f)
 }
 
+// timeBefore returns how far c may advance before the record of in is processed. The updates of a table
+// precede the timers with the same time, as they precede other lookups.
+func (c *Clock) timeBefore(in *Input) moldau.Timestamp {
+	f := in.source.Flow
+	if slices.Contains(c.InOrderWith, f) && !slices.Contains(c.Watermark.Sources, f) {
+		return in.Time - 1
+	}
+	return in.Time
+}
+
 // timeProcessed returns a time up to which the lane has no record left of the accepted cuts.
 func (in *Input) timeProcessed(s *progressSnapshot, accept func(*cut) bool) moldau.Timestamp {
 	switch {
@@ -88,7 +100,10 @@ func (in *Input) timeProcessed(s *progressSnapshot, accept func(*cut) bool) mold
 		return moldau.NoTimestamp
 	}
 	bound, _ := in.bound(s, accept)
-	return bound
+	if bound == maxTimestamp {
+		return bound
+	}
+	return bound - 1 // the lane may still deliver a record at its bound
 }
 
 // CommittedStreamTime returns the highest timestamp in the offsets that the task has started from.

@@ -321,7 +321,7 @@ func (t *Task) advanceToRecord(in *Input) error {
 		if c.ignoresRecordsOf(in.source.Flow) {
 			continue
 		}
-		isAlarmDue := c.Observe(in.Time) >= c.nextAlarm
+		isAlarmDue := c.Observe(c.timeBefore(in)) >= c.nextAlarm
 		if !isAlarmDue || c.isRecordBetweenResults {
 			continue
 		}
