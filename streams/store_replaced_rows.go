@@ -96,12 +96,14 @@ func (r *replacedRows) loadSizesAndKeys() error {
 	return err
 }
 
-// findInitialGap accounts for the updates of the table while the application did not have this store.
+// findInitialGap accounts for the updates of the table while the application did not have this store,
+// and for those whose rows the store has lost.
 func (r *replacedRows) findInitialGap(table *taskrunner.Store) error {
 	if !r.clock.IsNew() && !r.task.IsNewlyIncomplete(r.spec.name) {
 		return nil
 	}
 	r.extendGap(r.task.CommittedStreamTime()) // the table does not show its deletions
+	r.extendGap(r.clock.High())               // unlike the stream time, this outlasts a seek
 	return table.Each(nil /* low */, nil /* high */, func(_, _ []byte, ts moldau.Timestamp) (bool, error) {
 		r.extendGap(ts)
 		return true, nil

@@ -10,6 +10,7 @@ import (
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
+	"github.com/moldau/moldau/streams/state"
 )
 
 // In these tests the topic in is a table. A left join holds the records of other before they look it up.
@@ -327,5 +328,24 @@ func TestTimerFollowsAnUpdateWithItsOwnTime(t *testing.T) {
 			r.sendEach("in", rowOfA(100))
 			r.expectLookups([]event{rowOfA(41)}, updates)
 		})
+	}
+}
+
+func TestLookupIsCountedIfTheLossOfItsReplacedRowWasAccepted(t *testing.T) {
+	t.Parallel()
+	for _, seeks := range []bool{false, true} {
+		r := newTextRun(t, 1)
+		r.start(1, heldLookupPlan(t, plainRows, true /* looksUp */), textConfig())
+		r.sendEach("in", rowOfA(10))
+		r.sendEach("other", rowOfA(11))
+		r.sendEach("in", deletionOfA(20))
+		r.cluster.DeleteTopic(application + "-rows-replaced-changelog")
+		r.instances[0].config.Engine = state.NewMemory()
+		if seeks {
+			r.seek("in", 0)
+		}
+		r.accept()
+		r.runBounded(false /* keepOpen */)
+		r.expectOutOfOrder()
 	}
 }

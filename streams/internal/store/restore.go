@@ -91,6 +91,7 @@ func (s *Store) restoreOnce(
 	case committed.isAccepted && (err == nil || hasLostRecords):
 		// The operator has run `moldau streams accept`, so the changelog counts as it is.
 		s.generation = committed.nextGeneration(now)
+		s.lacksRows = hasLostRecords
 		return s.replayAccepted(ctx, committed, bounds, now)
 	case hasLostRecords && bounds.LogStart > committed.start:
 		return s.resumeTrimmed(ctx, committed, bounds, now, err)
@@ -101,6 +102,9 @@ func (s *Store) restoreOnce(
 	}
 	return s.replayAndCheck(ctx, committed, bounds, now)
 }
+
+// MayLackRows reports whether Restore has continued with a changelog whose loss of records was accepted.
+func (s *Store) MayLackRows() bool { return s.lacksRows }
 
 // replayAccepted replays the changelog without checks. It warns if that is ahead of the accepted checkpoint,
 // because the offsets may have been saved after they were accepted, and restored later.

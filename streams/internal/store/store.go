@@ -64,6 +64,7 @@ type Store struct {
 	endWhenEmpty moldau.Offset // where the changelog ended when the store was last empty
 	refill       *refill       // nil unless the entries must replace the lost records
 	trimmed      *trimmed      // nil unless the running task must refill the changelog's deleted start
+	lacksRows    bool          // the restore has accepted a changelog that has lost records
 
 	// Expiry of the entries, by event time.
 	firstSegment  Segment          // earlier segments have been deleted

@@ -9,8 +9,8 @@ import (
 )
 
 // A store is incomplete if its task has processed input that the store does not reflect. An earlier
-// version of the topology did not have the store, or it has no changelog and has lost its rows. A
-// key that is absent from such a store may still have been emitted.
+// version of the topology did not have the store, or it has lost rows that no changelog could restore.
+// A key that is absent from such a store may still have been emitted.
 //
 // Only the first task that runs with the store can tell, because it then commits the store's
 // checkpoint. So it also commits a mark, which stays until the application is reset. The mark is an

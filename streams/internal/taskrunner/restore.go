@@ -221,6 +221,9 @@ func (w *Worker) restoreTask(
 			// over the task meanwhile. The error then becomes one that causes a rollback.
 			return nil, t.ruleOutTakeover(ctx, fmt.Errorf("restore store %s of task %v: %w", spec.Name, id, err))
 		}
+		if s.MayLackRows() {
+			t.markIncomplete(s)
+		}
 		if !spec.Changelog {
 			if err := t.clearIfStale(ctx, s); err != nil {
 				return nil, err
