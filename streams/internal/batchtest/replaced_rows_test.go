@@ -349,3 +349,27 @@ func TestLookupIsCountedIfTheLossOfItsReplacedRowWasAccepted(t *testing.T) {
 		r.expectOutOfOrder()
 	}
 }
+
+// A seek erases the time of the stream's partition, but the left join still holds its record.
+func TestReplacedRowsAreKeptAfterASeek(t *testing.T) {
+	t.Parallel()
+	for _, repartitions := range []bool{false, true} {
+		b := streams.NewBuilder().UseJSON()
+		rows := plainRows(streams.Source(b, "in", serde.String, serde.Int64))
+		held := heldForAMinute(streams.Source(b, "other", serde.String, serde.Int64))
+		if repartitions {
+			held = held.Repartition()
+		}
+		streams.LeftJoinTable(held, rows, pairWithOptional).To("out")
+		r := newTextRun(t, 1)
+		r.start(1, build(t, b).Plan(), textConfig())
+		r.sendEach("in", rowOfA(10))
+		r.sendEach("other", rowOfA(11))
+		r.seek("other", 0)
+		r.accept()
+		r.instances[0].restart()
+		r.sendEach("in", rowOfA(20))
+		r.runBounded(false /* keepOpen */)
+		r.expectLookups([]event{rowOfA(11)}, []event{rowOfA(10), rowOfA(20)})
+	}
+}

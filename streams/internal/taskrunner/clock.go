@@ -73,6 +73,9 @@ func (t *Task) Clock(node, name string, lag moldau.Timestamp) *Clock {
 			*c.now = max(min(*c.now, *limit-lag), moldau.NoTimestamp)
 		}
 	}
+	if len(c.HeldSources) > 0 {
+		c.heldSources.startMark = t.OptionalTime(name + "/held")
+	}
 	t.openReaderTime(c, name)
 	t.clocks = append(t.clocks, c)
 	return c

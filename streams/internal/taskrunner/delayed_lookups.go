@@ -10,13 +10,14 @@ import (
 // operator there may hold records.
 func (t *Task) MayHaveHeldRecordBefore(c *Clock, ts moldau.Timestamp) bool {
 	isDueBefore := func(timers *ProcessorClock) bool { return timers.nextAlarm < ts }
-	return slices.ContainsFunc(c.watermark.timers, isDueBefore) || t.hasHeldSourceStarted(c)
+	t.updateHeldSources(c)
+	return slices.ContainsFunc(c.watermark.timers, isDueBefore) || c.heldSources.haveStarted()
 }
 
-// hasHeldSourceStarted reports whether any task has processed a record of the HeldSources.
-func (t *Task) hasHeldSourceStarted(c *Clock) bool {
-	if c.heldSources.haveStarted {
-		return true
+// updateHeldSources notes when any task has processed a record of the HeldSources.
+func (t *Task) updateHeldSources(c *Clock) {
+	if len(c.HeldSources) == 0 || c.heldSources.haveStarted() {
+		return
 	}
 	hasStarted := slices.ContainsFunc(t.inputs, func(p *inputPartition) bool {
 		return p.time != moldau.NoTimestamp && slices.Contains(c.HeldSources, p.source.Flow)
@@ -27,14 +28,22 @@ func (t *Task) hasHeldSourceStarted(c *Clock) bool {
 			hasStarted = hasStarted || s.partitions[id].time != moldau.NoTimestamp
 		}
 	}
-	c.heldSources.haveStarted = hasStarted
-	return hasStarted
+	if hasStarted {
+		*c.heldSources.startMark = 0
+		t.commitNeeded = true
+	}
 }
 
-// heldSources caches the result of hasHeldSourceStarted.
+// heldSources has the result of updateHeldSources.
 type heldSources struct {
-	haveStarted bool
-	checked     *progressSnapshot
+	// startMark is nil without such sources, and NoTimestamp until they have started. It is committed,
+	// because a seek erases the times of their partitions while their records are still held.
+	startMark *moldau.Timestamp
+	checked   *progressSnapshot
+}
+
+func (h *heldSources) haveStarted() bool {
+	return h.startMark != nil && *h.startMark != moldau.NoTimestamp
 }
 
 // awaitedTarget is a time to which a clock may advance once its InOrderWith have no earlier record

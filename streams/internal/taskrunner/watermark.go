@@ -306,6 +306,9 @@ func (t *Task) updateProgress() {
 			t.commitNeeded = true
 		}
 	}
+	for _, c := range t.clocks {
+		t.updateHeldSources(c)
+	}
 	if !t.mayHaveSuspendedRecords() {
 		t.updateWatermarks()
 	}
