@@ -28,15 +28,28 @@ func (i *Instance) checkRemovedSortsAreEmpty(offsets []committedOffset) error {
 	for _, o := range offsets {
 		buffered := o.entries[bufferedRecordsEntry]
 		readsTopic := func(sub Subtopology) bool { return i.reads(&sub, o.Topic) }
-		isSorted := i.plan.SortsInputs && slices.ContainsFunc(i.plan.Subs, readsTopic)
+		isRead := slices.ContainsFunc(i.plan.Subs, readsTopic)
+		isSorted := i.plan.SortsInputs && isRead
 		if buffered > 0 && !isSorted {
 			return fmt.Errorf("the topology no longer sorts %v, of which SortInputs still holds %d records: let the "+
 				"previous version process them with AdvanceWhenIdle while the producers pause, or with RunToEnd, "+
-				"which also closes all windows; to drop them, run `moldau group delete %s --topic %s`",
-				o.TopicPartition, buffered, i.config.Application, o.Topic)
+				"which also closes all windows; to drop them, delete topic %s and run %s",
+				o.TopicPartition, buffered, i.changelog(o.Topic+SortStoreSuffix),
+				i.commandsToForgetSort(o.Topic, isRead))
 		}
 	}
 	return nil
+}
+
+// commandsToForgetSort returns the commands that erase the number of a topic's buffered records. A topic
+// that is still read must keep offsets, or all its records would be processed again.
+func (i *Instance) commandsToForgetSort(topic string, isRead bool) string {
+	application := i.config.Application
+	if !isRead {
+		return fmt.Sprintf("`moldau group delete %s --topic %s`", application, topic)
+	}
+	return fmt.Sprintf("`moldau group seek %s --file` with the lines of `moldau group offsets %[1]s` for %s, "+
+		"and then `moldau streams accept %[1]s`", application, topic)
 }
 
 // checkRemovedSortsAreCounted returns an error if the plan no longer sorts a topic, and a tool has erased
