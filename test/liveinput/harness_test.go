@@ -45,6 +45,9 @@ type harness struct {
 }
 
 func newHarness(t *testing.T, inputPartitions int) *harness {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
 	t.Parallel()
 	cluster := moldautest.Start(t, moldautest.Topics(inputPartitions, "left", "right"), moldautest.Topics(1, "out"))
 	producer := cluster.Client(t, kgo.RecordPartitioner(kgo.ManualPartitioner()))

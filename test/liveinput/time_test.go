@@ -10,6 +10,9 @@ import (
 	"github.com/moldau/moldau/streams"
 )
 
+// neverIdle keeps a pause of the test machine from making partitions idle.
+const neverIdle = time.Hour
+
 func minutesWithGrace() streams.Windows {
 	return streams.Tumbling(time.Minute, streams.Grace(time.Minute))
 }
@@ -30,6 +33,7 @@ func TestOneFastClock(t *testing.T) {
 	}
 	t.Run("live", func(t *testing.T) {
 		h := newHarness(t, 8)
+		h.config.IdleTimeout = neverIdle
 		h.start(countValues(minutesWithGrace()))
 		sent := 0
 		for minute := range minutes {
@@ -52,6 +56,7 @@ func TestOneFastClock(t *testing.T) {
 // Each partition is in order, and one is five minutes behind the other.
 func TestLaggingPartition(t *testing.T) {
 	h := newHarness(t, 2)
+	h.config.IdleTimeout = neverIdle
 	h.start(countValues(minutesWithGrace()))
 	for minute := range 15 {
 		h.send(h.record("left", 0, minute+5, "", "a"), h.record("left", 1, minute, "", "b"))

@@ -13,6 +13,9 @@ import (
 
 func rowOfA(at int64) event { return event{"a", newValue(at, 1)} }
 
+// versionOfA is like rowOfA, but a lookup's result shows which version it has found.
+func versionOfA(at int64) event { return event{"a", newValue(at, uint32(at))} }
+
 func deletionOfA(at int64) event { return event{"a", newValue(at, 0)} }
 
 func (r textRun) sendEach(topic string, events ...event) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 	"github.com/moldau/moldau/streams/state"
@@ -46,7 +47,7 @@ func (r textRun) expectLookups(lookups, history []event) {
 
 func TestHeldLookupsFindReplacedRows(t *testing.T) {
 	t.Parallel()
-	updates := []event{rowOfA(10), rowOfA(20), deletionOfA(30), rowOfA(40), deletionOfA(50)}
+	updates := []event{versionOfA(10), versionOfA(20), deletionOfA(30), versionOfA(40), deletionOfA(50)}
 	lookups := []event{rowOfA(5), rowOfA(11), rowOfA(29), rowOfA(31), rowOfA(41), {"b", newValue(43, 1)}}
 	for _, cacheBytes := range []int64{0, 1} {
 		r := newTextRun(t, 1)
@@ -87,13 +88,13 @@ func TestLookupIsCountedIfItsRowWasReplacedByAnotherDeployment(t *testing.T) {
 		t.Run(between, func(t *testing.T) {
 			r := newTextRun(t, 1)
 			r.start(1, heldLookupPlan(t, plainRows, between != "added"), textConfig())
-			r.sendEach("in", rowOfA(10))
+			r.sendEach("in", versionOfA(10))
 			r.sendEach("other", rowOfA(11))
 			i := r.instances[0]
 			i.config.ArrivalOrder = between == "arrival order"
 			i.plan = heldLookupPlan(t, plainRows, i.config.ArrivalOrder)
 			i.restart()
-			r.sendEach("in", rowOfA(20))
+			r.sendEach("in", versionOfA(20))
 			i.config.ArrivalOrder = false
 			i.plan = heldLookupPlan(t, plainRows, true /* looksUp */)
 			r.runBounded(false /* keepOpen */)
@@ -125,7 +126,7 @@ func TestReplacedRowsHaveALimitAndExpire(t *testing.T) {
 	}
 
 	r.sendEach("other", rowOfA(200_001), rowOfA(200_003))
-	r.sendEach("in", rowOfA(200_004))
+	r.sendEach("in", versionOfA(200_004))
 	r.runBounded(false /* keepOpen */)
 	r.expectLate(0)
 }
@@ -156,8 +157,8 @@ func TestTimerScansTheTableAsOfItsTime(t *testing.T) {
 		p.addTo(textSource(b, "other"), streams.WithStores(table, timers))
 		r := newTextRun(t, 1)
 		r.start(1, build(t, b).Plan(), textConfig())
-		r.sendEach("in", rowOfA(10), event{"b", newValue(12, 1)})
-		r.sendEach("in", rowOfA(20), event{"b", newValue(22, 0)}, event{"c", newValue(24, 1)})
+		r.sendEach("in", versionOfA(10), event{"b", newValue(12, 1)})
+		r.sendEach("in", versionOfA(20), event{"b", newValue(22, 0)}, event{"c", newValue(24, 1)})
 		if restarts {
 			r.instances[0].restart()
 		}
@@ -188,7 +189,7 @@ func TestRunToEndClosesWindowsAfterTheTimersBeforeThem(t *testing.T) {
 			counts := streams.CountWindows(fired.GroupByKey(), streams.Tumbling(time.Hour), streams.EmitFinal())
 			withoutWindows(counts).To("out")
 			r := newTextRun(t, 1)
-			r.sendBatches("in", 1, rowOfA(2))
+			r.sendBatches("in", 1, versionOfA(2))
 			r.sendBatches("other", 1, rowOfA(11), event{"b", newValue(31, 1)}, event{"c", newValue(33, 1)})
 			r.start(1, build(t, b).Plan(), textConfig())
 			r.runBounded(false /* keepOpen */)
@@ -218,7 +219,7 @@ func TestLastTimerOfARunDecidesByItsOwnTimeWhatHasExpired(t *testing.T) {
 	rows := streams.Source(b, "in", serde.String, serde.Int64).ToTable(streams.TimeToLive(millis(20)))
 	lookUpInTimers(b, rows)
 	r := newTextRun(t, 1)
-	r.sendBatches("in", 1, rowOfA(10))
+	r.sendBatches("in", 1, versionOfA(10))
 	r.sendBatches("other", 1, rowOfA(11))
 	r.start(1, build(t, b).Plan(), textConfig())
 	r.runBounded(false /* keepOpen */)
@@ -233,13 +234,13 @@ func TestQuietTableDelaysNoTimerDespiteMaxTaskIdle(t *testing.T) {
 	config.MaxTaskIdle = 5 * time.Second
 	config.AdvanceWhenIdle = true
 	r := newTextRun(t, 1)
-	r.sendBatches("in", 1, rowOfA(10))
+	r.sendBatches("in", 1, versionOfA(10))
 	r.sendBatches("other", 1, rowOfA(11))
 	r.start(1, build(t, b).Plan(), config)
 	for r.elapsed < idleTimeout+5*config.MaxTaskIdle {
 		r.advance(time.Second)
 	}
-	r.expectLookups([]event{rowOfA(41)}, []event{rowOfA(10)})
+	r.expectLookups([]event{rowOfA(41)}, []event{versionOfA(10)})
 }
 
 // The table is complete some commits after the stream, whose watermark has passed the timer and its window.
@@ -261,7 +262,7 @@ func TestCatchUpLeavesNoDueTimer(t *testing.T) {
 				config := textConfig()
 				config.MaxTaskIdle = maxTaskIdle
 				r := newTextRun(t, 1)
-				r.sendBatches("in", 1, rowOfA(2), rowOfA(20))
+				r.sendBatches("in", 1, versionOfA(2), versionOfA(20))
 				r.sendBatches("other", 1, rowOfA(11), event{"b", newValue(101, 1)})
 				r.sendBatches("other", 1, event{"c", newValue(201, 1)}, event{"c", newValue(203, 1)})
 				r.start(1, build(t, b).Plan(), config)
@@ -298,7 +299,7 @@ func TestTimerWaitsForTheSortedUpdatesOfItsTable(t *testing.T) {
 			config.CommitInterval = time.Second
 			r := newTextRun(t, 1)
 			r.start(1, plan, config)
-			updates := []event{rowOfA(10), rowOfA(20), deletionOfA(40)}
+			updates := []event{versionOfA(10), versionOfA(20), deletionOfA(40)}
 			r.sendEach("other", rowOfA(11), event{"b", newValue(101, 1)})
 			r.sendEach("in", updates...)
 			r.elapsed += idleTimeout
@@ -320,12 +321,12 @@ func TestTimerFollowsAnUpdateWithItsOwnTime(t *testing.T) {
 				b.SortInputs(0)
 			}
 			r := newTextRun(t, 1)
-			updates := []event{rowOfA(10), rowOfA(20), deletionOfA(41)}
+			updates := []event{versionOfA(10), versionOfA(20), deletionOfA(41)}
 			r.sendBatches("in", 1, updates...)
 			r.sendBatches("other", 1, rowOfA(11), event{"b", newValue(101, 1)})
 			r.start(1, build(t, b).Plan(), textConfig())
 			r.settle()
-			r.sendEach("in", rowOfA(100))
+			r.sendEach("in", versionOfA(100))
 			r.expectLookups([]event{rowOfA(41)}, updates)
 		})
 	}
@@ -336,7 +337,7 @@ func TestLookupIsCountedIfTheLossOfItsReplacedRowWasAccepted(t *testing.T) {
 	for _, seeks := range []bool{false, true} {
 		r := newTextRun(t, 1)
 		r.start(1, heldLookupPlan(t, plainRows, true /* looksUp */), textConfig())
-		r.sendEach("in", rowOfA(10))
+		r.sendEach("in", versionOfA(10))
 		r.sendEach("other", rowOfA(11))
 		r.sendEach("in", deletionOfA(20))
 		r.cluster.DeleteTopic(application + "-rows-replaced-changelog")
@@ -363,13 +364,50 @@ func TestReplacedRowsAreKeptAfterASeek(t *testing.T) {
 		streams.LeftJoinTable(held, rows, pairWithOptional).To("out")
 		r := newTextRun(t, 1)
 		r.start(1, build(t, b).Plan(), textConfig())
-		r.sendEach("in", rowOfA(10))
+		r.sendEach("in", versionOfA(10))
 		r.sendEach("other", rowOfA(11))
 		r.seek("other", 0)
 		r.accept()
 		r.instances[0].restart()
-		r.sendEach("in", rowOfA(20))
+		r.sendEach("in", versionOfA(20))
 		r.runBounded(false /* keepOpen */)
-		r.expectLookups([]event{rowOfA(11)}, []event{rowOfA(10), rowOfA(20)})
+		r.expectLookups([]event{rowOfA(11)}, []event{versionOfA(10), versionOfA(20)})
 	}
+}
+
+// The first run ends with the time 41, whose records it leaves in the sort.
+func TestCatchUpKeepsATimerBehindASortedUpdateWithItsOwnTime(t *testing.T) {
+	t.Parallel()
+	forEachTimerTable(t, func(t *testing.T, b *streams.Builder) {
+		r := newTextRun(t, 1)
+		updates := []event{versionOfA(10), versionOfA(20), deletionOfA(41)}
+		r.sendBatches("in", 1, updates...)
+		r.sendBatches("other", 1, rowOfA(11), event{"b", newValue(41, 1)})
+		r.start(1, build(t, b.SortInputs(0)).Plan(), textConfig())
+		r.runBounded(true /* keepOpen */)
+		r.runBounded(false /* keepOpen */)
+		r.expectLookups([]event{rowOfA(41), {"b", newValue(71, 1)}}, updates)
+	})
+}
+
+// Both tables have an update at 41, and the one that the timer does not read is declared first.
+func TestUpdateOfAnotherTableFiresNoTimerWithItsOwnTime(t *testing.T) {
+	t.Parallel()
+	b := streams.NewBuilder().SortInputs(0)
+	joined := streams.TableSource(b, "customers", serde.String, serde.Int64)
+	rows := streams.TableSource(b, "in", serde.String, serde.Int64)
+	keepValue := func(v int64, _ streams.Opt[int64]) int64 { return v }
+	in := streams.LeftJoinTable(streams.Source(b, "other", serde.String, serde.Int64), joined, keepValue)
+	p := timeoutProcessor{timers: streams.NewTimers("timers", serde.String), timeout: 30, table: &rows}
+	supplier := func() streams.Processor[string, int64, string, int64] { return new(p) }
+	streams.Process(in, supplier, streams.WithStores(p.timers, rows)).To("out")
+	r := newTextRun(t, 1)
+	r.must(r.cluster.CreateTopics(t.Context(), []cluster.Topic{{Name: "customers", Partitions: 1}}))
+	updates := []event{versionOfA(10), versionOfA(41), versionOfA(100)}
+	r.sendBatches("customers", 1, updates...)
+	r.sendBatches("in", 1, updates...)
+	r.sendBatches("other", 1, rowOfA(11), event{"b", newValue(101, 1)})
+	r.start(1, build(t, b).Plan(), textConfig())
+	r.settle()
+	r.expectLookups([]event{rowOfA(41)}, updates)
 }

@@ -44,6 +44,7 @@ type scenario struct {
 	advances     bool // Config.AdvanceWhenIdle is set; it needs realTime
 	extracted    bool // the sources have timestamp extractors, and the records the time of their arrival
 	changes      bool // many tables are read from topics with tombstones, and streams are deduplicated
+	catchUps     bool // the application only runs from time to time, as with App.CatchUp
 	late         lateness
 }
 
@@ -136,6 +137,9 @@ func TestImperfectInput(t *testing.T) {
 		"delayed changes":   {changes: true, extracted: true, delays: true},
 		"lagging changes":   {changes: true, extracted: true, lagging: true, lookups: true},
 		"sorted changes":    {changes: true, extracted: true, lagging: true, sorted: true},
+		"catch-ups":         {catchUps: true, changes: true, delays: true},
+		"sorted catch-ups":  {catchUps: true, sorted: true, delays: true, lagging: true},
+		"timed catch-ups":   {catchUps: true, realTime: true, outliers: 1},
 		"extracted chain":   {extracted: true, chained: true, lagging: true},
 		"one late":          {late: oneLate, partitions: 1},
 		"late and lagging":  {late: someLate, lagging: true, outages: true},
@@ -205,6 +209,7 @@ func randomScenario(seed uint64) scenario {
 		versioned: oneIn(5),
 		skewed:    oneIn(6),
 		rare:      oneIn(8),
+		catchUps:  seed%5 == 4,
 	}
 	s.arrivalOrder = !s.sorted && oneIn(6)
 	if oneIn(3) {
@@ -218,6 +223,9 @@ func randomScenario(seed uint64) scenario {
 	s.outages = oneIn(5)
 	s.delays = oneIn(4)
 	s.loops = oneIn(5)
+	if s == (scenario{}) { // its sources would not drop the ticks
+		s.lagging = true
+	}
 	return s
 }
 
@@ -347,6 +355,10 @@ func (r *scenarioRun) takeRandomStep() {
 	if r.upstream != nil {
 		r.upstream.takeRandomStep()
 	}
+	if r.catchUps {
+		textRun{r.generatedRun}.runBounded(true /* keepOpen */)
+		return
+	}
 	if r.isSteady {
 		r.instances[r.IntN(len(r.instances))].runUntilIdle()
 	} else {
@@ -403,7 +415,7 @@ func runScenario(t *testing.T, seed uint64, s scenario, timeout time.Duration) *
 	maxStep := 40
 	if s.partitions == widePartitions || seed%4 == 3 {
 		maxStep = len(g.input)
-	} else if s.realTime {
+	} else if s.realTime && !s.catchUps {
 		maxStep = 6
 	}
 	input := g.input
@@ -441,7 +453,8 @@ func runScenario(t *testing.T, seed uint64, s scenario, timeout time.Duration) *
 	}
 	r.settle()
 	// The ticks close no window behind a processor that has forwarded nothing, or an extractor that never sees them.
-	if (s.sorted && s.loops) || (s.chained && s.extracted) {
+	missesTicks := (s.sorted && s.loops) || (s.chained && s.extracted)
+	if missesTicks || s.catchUps {
 		textRun{r.generatedRun}.runBounded(false /* keepOpen */)
 	}
 	return r
@@ -449,6 +462,7 @@ func runScenario(t *testing.T, seed uint64, s scenario, timeout time.Duration) *
 
 // sendTicks sends enough ticks to each partition of the streams to confirm their time.
 func (r *scenarioRun) sendTicks() {
+	r.followArrival(tickTime)
 	ticks := int64(1) // the partitions confirm each other
 	if r.partitions == 1 {
 		ticks = 2

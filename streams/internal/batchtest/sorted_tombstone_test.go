@@ -166,6 +166,7 @@ func TestMaxTimestampLeadCorrectsATombstoneNearConsecutiveOutliers(t *testing.T)
 		"a20 b25 b1000 b1001 a b26",
 		"a20 b25 b1000 a b1001 b26",
 		"a20 b25 b1000 b1001 a b1002 c b1003 b26",
+		"a1 b2 b24 b25 b1000 a b26 b27", // the outlier follows a gap
 		"a20 b21 b1000 b1001 b25 a b26",
 	} {
 		t.Run(updates, func(t *testing.T) {

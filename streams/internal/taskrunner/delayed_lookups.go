@@ -77,6 +77,11 @@ func (t *Task) progressTowards(target awaitedTarget, c *Clock, s *progressSnapsh
 		if !slices.Contains(c.InOrderWith, p.source.Flow) {
 			continue
 		}
+		// At the end of App.CatchUp, the lanes are exhausted while the sorts still hold later records.
+		if isSorted && t.worker.instance.config.KeepOpen {
+			lastReleased := s.sorts[p.source.Flow.Group].releaseTime - 1
+			limit = min(limit, lastReleased)
+		}
 		for _, in := range p.lanes {
 			limit = min(limit, in.timeProcessed(s, coversTarget))
 		}

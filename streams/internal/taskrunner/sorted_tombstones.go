@@ -11,8 +11,8 @@ import (
 
 // With a timestamp extractor, a tombstone inherits the time of its predecessor. While it waits in a
 // sortBuffer, two kinds of later records move it to an earlier time. See docs/adr/0098.
-//   - The next record with a time of its own shows that the predecessor was an outlier. During a
-//     jump beyond Config.MaxTimestampLead, that is the record that confirms or ends the jump.
+//   - The next record with a time of its own shows that the predecessor was an outlier. So may the
+//     record that ends a jump beyond Config.MaxTimestampLead.
 //   - A record of its key, which the tombstone must not delete, has an earlier time.
 
 // tombstoneBounds says how far a tombstone may move. It is stored with the tombstone.
@@ -53,7 +53,7 @@ func (s *sorter) correctTombstones() error {
 	if waiting == nil || len(waiting.byHash) == 0 {
 		return nil
 	}
-	if in.movesTime() && !in.clock.current.isJumping() {
+	if in.movesTime() {
 		if err := s.confirmTombstones(in.ownTime); err != nil {
 			return err
 		}
@@ -84,13 +84,25 @@ func (s *sorter) timeBeforeJump() moldau.Timestamp {
 // confirmTombstones compares the waiting tombstones with the time of the next record.
 func (s *sorter) confirmTombstones(next moldau.Timestamp) error {
 	waiting := s.buffer.tombstones
+	isJumping := s.reader.clock.current.isJumping()
+	if !isJumping {
+		waiting.endJump()
+	}
 	for _, t := range waiting.takeUnconfirmed() {
 		if t.row.time()-s.Grace > next {
-			if err := s.moveTombstone(t, t.withoutOutlier); err != nil {
+			to := t.withoutOutlier
+			if isJumping { // that time precedes the jump, which may yet be confirmed
+				to = max(to, next)
+			}
+			if err := s.moveTombstone(t, to); err != nil {
 				return err
 			}
 		}
-		waiting.confirm(t)
+		if isJumping {
+			waiting.inJump[t.row.offset()] = t
+		} else {
+			waiting.confirm(t)
+		}
 	}
 	// Either this record is too old, or consecutive outliers have delayed a tombstone.
 	isWaiting := waiting.highestConfirmed >= s.releaseTime
@@ -129,6 +141,8 @@ type waitingTombstones struct {
 	byHash map[uint64][]*waitingTombstone // by record key, in the order of their rows
 	// unconfirmed has those that have yet to be compared with a later record.
 	unconfirmed map[moldau.Offset]*waitingTombstone
+	// inJump has those that only the records of an unconfirmed jump have followed.
+	inJump map[moldau.Offset]*waitingTombstone
 	// highestConfirmed is the highest time among the others, since a record has last contradicted it.
 	highestConfirmed moldau.Timestamp
 }
@@ -144,6 +158,7 @@ func newWaitingTombstones() *waitingTombstones {
 		seed:             maphash.MakeSeed(),
 		byHash:           make(map[uint64][]*waitingTombstone),
 		unconfirmed:      make(map[moldau.Offset]*waitingTombstone),
+		inJump:           make(map[moldau.Offset]*waitingTombstone),
 		highestConfirmed: moldau.NoTimestamp,
 	}
 }
@@ -163,6 +178,7 @@ func (w *waitingTombstones) add(recordKey []byte, row sortKey, bounds tombstoneB
 func (w *waitingTombstones) remove(recordKey []byte, row sortKey) {
 	w.unlink(maphash.Bytes(w.seed, recordKey), row)
 	delete(w.unconfirmed, row.offset())
+	delete(w.inJump, row.offset())
 }
 
 func (w *waitingTombstones) move(t *waitingTombstone, to moldau.Timestamp) {
@@ -197,6 +213,12 @@ func (w *waitingTombstones) after(recordKey []byte, row sortKey) []*waitingTombs
 	hash := maphash.Bytes(w.seed, recordKey)
 	at, _ := w.search(hash, row)
 	return slices.Clone(w.byHash[hash][at:])
+}
+
+// endJump makes the tombstones of a jump subject to the next comparison.
+func (w *waitingTombstones) endJump() {
+	maps.Copy(w.unconfirmed, w.inJump)
+	clear(w.inJump)
 }
 
 // takeUnconfirmed empties w.unconfirmed, and returns its tombstones in the order of their offsets.
