@@ -453,7 +453,8 @@ func runScenario(t *testing.T, seed uint64, s scenario, timeout time.Duration) *
 	}
 	r.settle()
 	// The ticks close no window behind a processor that has forwarded nothing, or an extractor that never sees them.
-	missesTicks := (s.sorted && s.loops) || (s.chained && s.extracted)
+	mayHaveSilentProcessor := s.loops && (s.sorted || s.rare)
+	missesTicks := mayHaveSilentProcessor || (s.chained && s.extracted)
 	if missesTicks || s.catchUps {
 		textRun{r.generatedRun}.runBounded(false /* keepOpen */)
 	}
