@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"slices"
 	"strconv"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -52,6 +53,24 @@ func TestLatencyWithFewRecordsPerPartition(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes a second")
 	}
+	for name, c := range map[string]latencyCase{
+		"one worker":     {instances: 1, workers: 1, activePartitions: 4, maxMedian: 135},
+		"four workers":   {instances: 1, workers: 4, activePartitions: 4, maxMedian: 145},
+		"two instances":  {instances: 2, workers: 2, activePartitions: 4, maxMedian: 165},
+		"idle partition": {instances: 1, workers: 2, activePartitions: 3, maxMedian: 165},
+	} {
+		t.Run(name, c.run)
+	}
+}
+
+type latencyCase struct {
+	instances        int
+	workers          int              // of each instance
+	activePartitions int32            // of the input topic; the others get no records
+	maxMedian        moldau.Timestamp // in milliseconds
+}
+
+func (c latencyCase) run(t *testing.T) {
 	const partitions = 4
 	b := streams.NewBuilder()
 	s := textSource(b, "in")
@@ -70,11 +89,9 @@ func TestLatencyWithFewRecordsPerPartition(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		runner := taskrunner.New(replicatedCluster{r.cluster}, plan, taskrunner.Config{
+		config := taskrunner.Config{
 			Application:       application,
-			InstanceID:        "0",
-			Engine:            state.NewMemory(),
-			Workers:           1,
+			Workers:           c.workers,
 			CommitInterval:    100 * time.Millisecond,
 			MinCommitInterval: 10 * time.Millisecond,
 			ExactlyOnce:       true,
@@ -82,34 +99,41 @@ func TestLatencyWithFewRecordsPerPartition(t *testing.T) {
 			IdleTimeout:       10 * time.Second,
 			CacheBytes:        64 << 20,
 			Logger:            slog.New(slog.DiscardHandler),
-		})
-		ctx, cancel := context.WithCancel(t.Context())
-		result := make(chan error, 1)
-		go func() { result <- runner.Run(ctx) }()
-		time.Sleep(2 * time.Second)
-		delays := r.measureDelays(partitions)
-		cancel()
-		if err := <-result; err != nil {
-			t.Error(err)
 		}
+		ctx, cancel := context.WithCancel(t.Context())
+		var running sync.WaitGroup
+		for n := range c.instances {
+			config.InstanceID = strconv.Itoa(n)
+			config.Engine = state.NewMemory()
+			runner := taskrunner.New(replicatedCluster{r.cluster}, plan, config)
+			running.Go(func() {
+				if err := runner.Run(ctx); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		time.Sleep(4 * time.Second)
+		delays := r.measureDelays(partitions, c.activePartitions)
+		cancel()
+		running.Wait()
 		if len(delays) < 200 {
 			t.Fatalf("got %d of 300 results", len(delays))
 		}
 		median := delays[len(delays)/2]
 		t.Logf("median latency: %d ms", median)
-		if median > 190 {
-			t.Error("the median latency is above 190 ms")
+		if median > c.maxMedian {
+			t.Errorf("the median latency is above %d ms", c.maxMedian)
 		}
 	})
 }
 
 // measureDelays sends a record every 5 ms, and returns the sorted delays of the results in milliseconds.
-func (r *generatedRun) measureDelays(partitions int32) (delays []moldau.Timestamp) {
+func (r *generatedRun) measureDelays(partitions, active int32) (delays []moldau.Timestamp) {
 	next := make([]moldau.Offset, partitions)
 	for n := range 300 {
 		now := moldau.Timestamp(time.Now().UnixMilli())
 		key := []byte(strconv.Itoa(n))
-		r.sendTo("in", taskrunner.PartitionOf(key, partitions), record.Record{Key: key, Value: key, Timestamp: now})
+		r.sendTo("in", taskrunner.PartitionOf(key, active), record.Record{Key: key, Value: key, Timestamp: now})
 		for p := range partitions {
 			results, end, err := r.cluster.Committed(moldau.TopicPartition{Topic: "out", Partition: p}, next[p])
 			if err != nil {

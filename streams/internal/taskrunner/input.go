@@ -304,10 +304,20 @@ func (in *Input) observe() {
 	}
 }
 
-// floor returns the time from which the partition's unread records are expected: the lower of the
-// last two timestamps. The partition time would not do, because one timestamp far in the future
-// would then stop all waiting for this partition.
-func (p *inputPartition) floor() moldau.Timestamp { return min(p.recent[0], p.recent[1]) }
+// floor returns the time from which the partition's unread records are expected: the last
+// timestamp, or the one before it if the last may be an outlier. The partition time would not do,
+// because one timestamp far in the future would then stop all waiting for this partition.
+func (p *inputPartition) floor() moldau.Timestamp {
+	previous, last := p.recent[0], p.recent[1]
+	if previous == moldau.NoTimestamp || last-previous > maxFloorStep {
+		return previous
+	}
+	return last
+}
+
+// maxFloorStep is how many milliseconds one record may raise the floor of its partition. To await the
+// next record instead would add the gap between records to the latency.
+const maxFloorStep = 100
 
 // writersFloor is like floor for a split partition, but uses the progress that its writers have
 // committed. It returns NoTimestamp if that is unknown. If records are rare, it is well ahead of

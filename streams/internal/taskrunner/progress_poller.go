@@ -124,26 +124,29 @@ func (pp *progressPoller) busyInterval() time.Duration {
 	return min(pp.instance.config.CommitInterval/2, maxBusyPollInterval)
 }
 
-// awaitNextPoll waits for at least minDelay, and otherwise at most maxDelay. It returns false if ctx is
-// done.
+// awaitNextPoll waits for at least minDelay and for the workers' commits (see early_commit.go), and
+// otherwise at most maxDelay. It returns false if ctx is done.
 func (pp *progressPoller) awaitNextPoll(ctx context.Context, minDelay, maxDelay time.Duration) bool {
 	begun := pp.instance.now()
 	urgent := pp.instance.config.Bounded
 	timer := time.NewTimer(idlePollInterval)
 	defer timer.Stop()
 	for {
-		delay := begun.Sub(pp.changedAt) / 4 // a quarter of the time without progress
+		delay := begun.Sub(pp.changedAt) // the time without progress
 		if urgent {
-			delay = min(delay, pp.busyInterval())
+			delay = min(delay/4, pp.busyInterval())
 		} else {
 			delay = min(max(delay, pp.busyInterval()), maxDelay)
 		}
-		timer.Reset(max(delay, minDelay) - pp.instance.now().Sub(begun))
+		delay = max(delay, minDelay, pp.instance.delayForCommits(begun))
+		timer.Reset(delay - pp.instance.now().Sub(begun))
 		select {
 		case <-ctx.Done():
 			return false
 		case <-timer.C:
-			return true
+			if pp.instance.delayForCommits(begun) <= delay { // no commit has begun meanwhile
+				return true
+			}
 		case <-pp.wake:
 			urgent = true
 		case <-pp.committed:
