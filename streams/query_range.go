@@ -69,11 +69,11 @@ func (c *entryCache[K, V]) scan(keys rawRange, yield func(KeyValue[K, V], error)
 		return
 	}
 	s := &cacheScan[K, V]{
-		entryCache: c,
-		reverse:    keys.reverse,
-		changed:    c.dirtyInRange(string(keys.low), string(keys.high)),
-		time:       c.currentReadTime(),
-		yield:      yield,
+		cache:   c,
+		reverse: keys.reverse,
+		changed: c.dirtyInRange(string(keys.low), string(keys.high)),
+		time:    c.currentReadTime(),
+		yield:   yield,
 	}
 	// Expired entries are deleted by the watermark, the event time that all input has reached. A
 	// scan that is behind it may miss some that were alive at its time, so the metrics count it as
@@ -84,9 +84,10 @@ func (c *entryCache[K, V]) scan(keys rawRange, yield func(KeyValue[K, V], error)
 	}
 }
 
-// cacheScan is one iteration over an entryCache and its store.
+// cacheScan is one iteration over an entryCache and its store. It does not embed the cache, because
+// applications would compile a wrapper of each of its methods for each of their record types.
 type cacheScan[K, V any] struct {
-	*entryCache[K, V]
+	cache     *entryCache[K, V]
 	reverse   bool
 	changed   []int32          // the remaining slots whose keys the store may lack, in the order of the scan
 	time      moldau.Timestamp // entries that have expired by this time are skipped
@@ -96,9 +97,9 @@ type cacheScan[K, V any] struct {
 }
 
 func (s *cacheScan[K, V]) run(keys rawRange) error {
-	if s.order != nil && s.replaced.covers(s.order.late.scan) {
+	if s.cache.order != nil && s.cache.replaced.covers(s.cache.order.late.scan) {
 		s.isDelayed = true
-		s.time = s.order.late.scan.time
+		s.time = s.cache.order.late.scan.time
 		if err := s.addDeletedKeys(keys); err != nil {
 			return err
 		}
@@ -106,7 +107,7 @@ func (s *cacheScan[K, V]) run(keys rawRange) error {
 	if s.reverse {
 		slices.Reverse(s.changed)
 	}
-	if err := s.store.EachInDirection(keys.low, keys.high, s.reverse, s.visitStored); err != nil {
+	if err := s.cache.store.EachInDirection(keys.low, keys.high, s.reverse, s.visitStored); err != nil {
 		return err
 	}
 	return s.yieldChangedWhile(func(string) bool { return true })
@@ -114,14 +115,14 @@ func (s *cacheScan[K, V]) run(keys rawRange) error {
 
 // addDeletedKeys adds the keys to s.changed that were deleted after the time of the scan.
 func (s *cacheScan[K, V]) addDeletedKeys(keys rawRange) error {
-	for _, rawKey := range s.replaced.deletedAfter(s.time, keys) {
-		entry, err := s.lookupBytes([]byte(rawKey))
+	for _, rawKey := range s.cache.replaced.deletedAfter(s.time, keys) {
+		entry, err := s.cache.lookupBytes([]byte(rawKey))
 		if err != nil {
 			return err
 		}
 		s.changed = append(s.changed, entry.slot)
 	}
-	slices.SortFunc(s.changed, s.compareKeys)
+	slices.SortFunc(s.changed, s.cache.compareKeys)
 	s.changed = slices.Compact(s.changed)
 	return nil
 }
@@ -132,22 +133,22 @@ func (s *cacheScan[K, V]) visitStored(key, value []byte, ts moldau.Timestamp) (m
 	if err != nil || s.isStopped {
 		return false, err
 	}
-	slot, isCached := s.slotOf(key)
+	slot, isCached := s.cache.slotOf(key)
 	switch {
 	case isCached:
 		if len(s.changed) > 0 && s.changed[0] == slot {
 			s.changed = s.changed[1:]
 		}
-		err = s.yieldEntry(&s.slots[slot])
-	case !s.timeToLive.hasExpired(ts, s.time):
+		err = s.yieldEntry(&s.cache.slots[slot])
+	case !s.cache.timeToLive.hasExpired(ts, s.time):
 		err = s.yieldStored(key, value, ts)
 	}
 	return !s.isStopped, err
 }
 
 func (s *cacheScan[K, V]) yieldChangedWhile(isNext func(rawKey string) bool) error {
-	for !s.isStopped && len(s.changed) > 0 && isNext(s.slots[s.changed[0]].rawKey) {
-		if err := s.yieldEntry(&s.slots[s.changed[0]]); err != nil {
+	for !s.isStopped && len(s.changed) > 0 && isNext(s.cache.slots[s.changed[0]].rawKey) {
+		if err := s.yieldEntry(&s.cache.slots[s.changed[0]]); err != nil {
 			return err
 		}
 		s.changed = s.changed[1:]
@@ -160,10 +161,10 @@ func (s *cacheScan[K, V]) yieldStored(key, value []byte, ts moldau.Timestamp) (e
 	if s.isDelayed {
 		entry.rawKey = string(key)
 	}
-	if entry.key, err = s.keys.Decode(key); err != nil {
+	if entry.key, err = s.cache.keys.Decode(key); err != nil {
 		return err
 	}
-	if entry.value, err = s.values.Decode(value); err != nil {
+	if entry.value, err = s.cache.values.Decode(value); err != nil {
 		return err
 	}
 	return s.yieldEntry(&entry)
@@ -174,9 +175,9 @@ func (s *cacheScan[K, V]) yieldEntry(entry *cacheEntry[K, V]) (err error) {
 	row := Opt[V]{entry.value, entry.present}
 	ts := entry.time
 	if s.isDelayed && entry.mayHaveHadOtherRowAt(s.time) {
-		row, ts, err = s.replacedRow(entry.rawKey, s.time)
+		row, ts, err = s.cache.replacedRow(entry.rawKey, s.time)
 	}
-	if row.ok && !s.timeToLive.hasExpired(ts, s.time) {
+	if row.ok && !s.cache.timeToLive.hasExpired(ts, s.time) {
 		s.isStopped = !s.yield(KeyValue[K, V]{entry.key, row.value}, nil)
 	}
 	return err
