@@ -220,8 +220,10 @@ func compileJava(t *testing.T, program string) func(*testing.T) []string {
 	if err := peers.CompileJava(classPath, classes, filepath.Join("testdata", program+".java")); err != nil {
 		t.Fatal(err)
 	}
-	return func(*testing.T) []string {
-		return peers.JavaCommandLine("-Dpeer.log.level=WARN", "-Dpeer.log.target=SYSTEM_ERR",
-			"-cp", classes+":"+classPath, program)
+	flags, err := peers.ToolFlags(classes)
+	if err != nil {
+		t.Fatal(err)
 	}
+	args := append(flags, program)
+	return func(*testing.T) []string { return peers.JavaCommandLine(args...) }
 }

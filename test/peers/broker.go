@@ -78,7 +78,7 @@ func Run(ctx context.Context, o Options) (*Broker, error) {
 		return nil, err
 	}
 	if _, err := os.Stat(filepath.Join(b.DataDir, "meta.properties")); errors.Is(err, os.ErrNotExist) {
-		flags, err := toolFlags()
+		flags, err := ToolFlags()
 		if err != nil {
 			return nil, err
 		}

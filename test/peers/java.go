@@ -38,9 +38,9 @@ func CompileJava(classPath, dir string, sources ...string) error {
 	return nil
 }
 
-// toolFlags returns the flags of a JVM that runs with Kafka's jars and logs warnings to standard
-// error. The first call on a machine downloads the jars.
-func toolFlags() ([]string, error) {
+// ToolFlags returns the flags of a JVM that runs with Kafka's jars and the classes in classDirs, and
+// logs warnings to standard error. The first call on a machine downloads the jars.
+func ToolFlags(classDirs ...string) ([]string, error) {
 	classPath, err := ClassPath()
 	if err != nil {
 		return nil, err
@@ -49,7 +49,11 @@ func toolFlags() ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+	for _, dir := range classDirs {
+		classPath += string(os.PathListSeparator) + dir
+	}
 	flags := []string{
+		"-XX:CompileThresholdScaling=10", // most code runs too briefly to repay its compilation
 		"-XX:SharedArchiveFile=" + archive,
 		"-Xlog:disable", // another JDK ignores the archive, and would say so on standard output
 		"-Dpeer.log.level=WARN",

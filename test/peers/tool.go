@@ -60,7 +60,7 @@ func Tool(ctx context.Context, in io.Reader, name string, args ...string) (out, 
 // Java runs a class or a single source file with the Kafka jars on the class path. Log output goes
 // to standard error.
 func Java(ctx context.Context, in io.Reader, args ...string) (out, errs string, err error) {
-	flags, err := toolFlags()
+	flags, err := ToolFlags()
 	if err != nil {
 		return "", "", err
 	}
