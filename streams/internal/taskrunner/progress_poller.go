@@ -49,6 +49,7 @@ type progressPoller struct {
 	counts      map[string]int32 // by input topic, with the partitions that are not yet assigned
 	countedAt   time.Time        // when counts was last requested
 	logStartsAt time.Time        // when the log start offsets were last fetched
+	offsets     offsetCache
 	discovery   patternDiscovery
 	search      writerSearch
 	stalls      map[string]writerStall // by topic and writer
@@ -270,7 +271,7 @@ func (pp *progressPoller) fetchSnapshot(ctx context.Context, now time.Time) (*pr
 	if err != nil {
 		return nil, err
 	}
-	offsets := decodeOffsets(all)
+	offsets := pp.offsets.decode(all)
 	// Tasks commit this with their offsets. It gets a new number if the sources and sinks differ
 	// from the committed ones. It includes the number of input partitions, from which an application
 	// that reads our output can tell whether all our tasks have committed a watermark.

@@ -130,11 +130,12 @@ func (p *partition) read(at cluster.Position, f *cluster.Fetched) {
 		f.Code = errcode.OffsetOutOfRange
 		return
 	}
-	for _, b := range p.batchesFrom(from) {
-		if f.Uncommitted || b.LastOffset() < f.LastStable {
-			f.Records = append(f.Records, b...)
-		}
+	batches := p.batchesFrom(from)
+	if !f.Uncommitted {
+		unstable := p.batchesFrom(max(from, f.LastStable))
+		batches = batches[:len(batches)-len(unstable)]
 	}
+	f.Records = slices.Concat(batches...)
 	for _, a := range p.aborted {
 		if !f.Uncommitted && a.marker >= from {
 			f.Aborted = append(f.Aborted, a.Aborted)
