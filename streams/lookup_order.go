@@ -28,6 +28,7 @@ type lookupOrder struct {
 	highestDeletion *moldau.Timestamp
 
 	restoredLookup  moldau.Timestamp // the highest one before the task was opened
+	restoredUpdate  moldau.Timestamp // likewise
 	evictedLookup   moldau.Timestamp // the highest one of a key that is no longer cached
 	evictedDeletion moldau.Timestamp // likewise
 	highestScan     moldau.Timestamp // the highest lookup that may have read any key
@@ -50,6 +51,7 @@ func taskLookupOrder(task *taskrunner.Task, s *storeSpec) *lookupOrder {
 			highestDeletion: task.OptionalTime(s.name + "/deletion"),
 		}
 		o.restoredLookup = *o.highestLookup
+		o.restoredUpdate = *o.highestUpdate
 		o.evictedLookup = *o.highestLookup
 		o.evictedDeletion = *o.highestDeletion
 		return o
@@ -207,6 +209,40 @@ func (t Table[K, V]) openWindowOrderCheck(task *taskrunner.Task) func(K) {
 		*scratch = key
 		order.checkScanUntil(window.end())
 	}
+}
+
+// openViewOrderCheck returns the check for a lookup that finds a replaced row in a view of t. visibleAt
+// bounds the updates of the key that the view has shown since the task was opened.
+func (t Table[K, V]) openViewOrderCheck(task *taskrunner.Task) func(key K, visibleAt moldau.Timestamp) error {
+	order := t.openOrder(task)
+	readsOnlyItsCache := t.supplier == nil && t.lookupSupplier == nil && t.versions == nil
+	if !readsOnlyItsCache || len(order) == 0 {
+		return func(K, moldau.Timestamp) error {
+			order.checkScan()
+			return nil
+		}
+	}
+	return t.openCache(task).checkViewLookup
+}
+
+func (c *entryCache[K, V]) checkViewLookup(key K, visibleAt moldau.Timestamp) error {
+	o := c.order
+	if !o.late.isLookingUp() {
+		return nil
+	}
+	entry, err := c.find(key)
+	if err != nil {
+		return err
+	}
+	lookup := o.late.lookup
+	o.recordLookup(&entry.lookedUpAt, lookup.time)
+	if c.stragglers.find(entry.rawKey, lookup.time) != nil { // the view does not show it
+		o.late.countLookupOutOfOrder()
+		return nil
+	}
+	updatedAt := max(visibleAt, o.restoredUpdate)
+	o.checkLookup(min(updatedAt, *o.highestUpdate))
+	return nil
 }
 
 // withWindowOrderCheck wraps the handler of an aggregation with the given store of windows.

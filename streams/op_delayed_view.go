@@ -126,6 +126,7 @@ func (v *delayedView[K, V]) openLookup(task *taskrunner.Task, current rowLookup[
 	late := taskLateReads(task)
 	deletions := taskRowDeletions(task, v.table.store.timeToLive)
 	order := v.table.openOrder(task)
+	checkOrder := v.table.openViewOrderCheck(task)
 	var subtractExpired expiredSubtraction[K, V]
 	if v.table.openSubtraction != nil {
 		subtractExpired = v.table.openSubtraction(task)
@@ -149,7 +150,9 @@ func (v *delayedView[K, V]) openLookup(task *taskrunner.Task, current rowLookup[
 		if !row.ok { // the row may have been deleted before the pending update
 			deletions.countIfLateRead(ts)
 		}
-		order.checkScan() // the view does not keep the timestamps of rows
+		if err := checkOrder(key, view.pending.visibleByKey.get(view.key)); err != nil {
+			return None[V](), err
+		}
 		if subtractExpired == nil || !row.ok {
 			return row, nil
 		}

@@ -121,6 +121,7 @@ func suppress[K, V any](
 		}
 		if s.order != nil {
 			s.order.expiry = &s.expiry
+			s.order.clock = s.streamTime
 		}
 		if interval, ok := o.earlyInterval.Get(); ok {
 			// EmitEarly also emits open windows at each interval. The buffer time is then the time
@@ -441,7 +442,7 @@ func (s *suppressBuffer[K, V]) process(r *Record[K, Change[V]]) error {
 	}
 	buffered := &row.value
 	if !row.present {
-		s.order.checkUpdate(r.Timestamp, old != nil)
+		s.order.checkUpdate(row.rawKey, r.Timestamp, old != nil)
 		row.present = true
 		*buffered = suppressedRecord{bufferTime: s.bufferTimeOf(r.Key, r.Timestamp), prior: old}
 		// An expiry key is the encoded time, followed by the serialized key.
@@ -517,7 +518,7 @@ func (s *suppressBuffer[K, V]) release(row *cacheEntry[K, suppressedRecord]) {
 	if s.maxRecords > 0 && s.count >= s.maxRecords { // the buffer was full, so the change may be early
 		*s.dueTime = min(*s.dueTime, s.streamTime.Now())
 	}
-	s.order.recordEmission(buffered.new == nil)
+	s.order.recordEmission(row.rawKey, buffered.new == nil)
 	s.emitChange(row.key, buffered)
 	*s.dueTime = outer
 }

@@ -14,11 +14,14 @@ type suppressionOrder struct {
 	late    *lateReads
 	node    *node
 	expiry  *expiryIndex      // of the buffer; set when the operator opens
+	clock   *taskrunner.Clock // likewise
 	dueTime *moldau.Timestamp // of the change that the task is emitting, or NoTimestamp
 
 	// These are the highest times at which an emitted change was due. They are committed.
 	highestDue      *moldau.Timestamp
 	highestDeletion *moldau.Timestamp
+
+	dueByKey *keyTimes // like highestDue, from which it starts when the task opens
 }
 
 // suppressionOrderKey is the key under which a task holds the suppressionOrder of a buffer.
@@ -31,22 +34,25 @@ func taskSuppressionOrder(task *taskrunner.Task, s *storeSpec) *suppressionOrder
 		return nil
 	}
 	return taskrunner.Once(task, suppressionOrderKey{s}, func() *suppressionOrder {
-		return &suppressionOrder{
+		o := &suppressionOrder{
 			late:            taskLateReads(task),
 			node:            n,
 			dueTime:         taskDueTime(task),
 			highestDue:      task.OptionalTime(s.name + "/due"),
 			highestDeletion: task.OptionalTime(s.name + "/due-deletion"),
 		}
+		o.dueByKey = newKeyTimes(*o.highestDue)
+		return o
 	})
 }
 
 // recordEmission notes the change that the task is emitting. o may be nil.
-func (o *suppressionOrder) recordEmission(isDeletion bool) {
+func (o *suppressionOrder) recordEmission(rawKey string, isDeletion bool) {
 	if o == nil {
 		return
 	}
 	o.late.raiseBound(o.highestDue, *o.dueTime)
+	o.dueByKey.raise([]byte(rawKey), *o.dueTime)
 	if isDeletion {
 		o.late.raiseBound(o.highestDeletion, *o.dueTime)
 	}
@@ -54,7 +60,7 @@ func (o *suppressionOrder) recordEmission(isDeletion bool) {
 
 // checkUpdate counts an update of an unbuffered key as late if it may belong to a change that has
 // been emitted already. o may be nil.
-func (o *suppressionOrder) checkUpdate(ts moldau.Timestamp, replacesRow bool) {
+func (o *suppressionOrder) checkUpdate(rawKey string, ts moldau.Timestamp, replacesRow bool) {
 	if o == nil {
 		return
 	}
@@ -62,9 +68,15 @@ func (o *suppressionOrder) checkUpdate(ts moldau.Timestamp, replacesRow bool) {
 	if replacesRow {
 		lastDue = *o.highestDue
 	}
-	if ts < lastDue {
+	if ts < lastDue && ts < o.dueBound(rawKey) {
 		o.late.countUpdateOutOfOrder(o.node.name)
 	}
+}
+
+// dueBound returns a time by which all changes of an unbuffered key were due. Only an update of the key
+// emits a change ahead of the clock, and that update then stays in the buffer.
+func (o *suppressionOrder) dueBound(rawKey string) moldau.Timestamp {
+	return min(o.dueByKey.get([]byte(rawKey)), o.clock.Now())
 }
 
 // isChecking reports whether a lookup is in progress that must be checked. o may be nil.
@@ -74,11 +86,11 @@ func (o *suppressionOrder) isChecking() bool {
 
 // latestDueTime returns when the last emitted change of a key may have been due. updatedAt is the
 // timestamp of its row, or 0 if the table has none and does not remember its deletion.
-func (o *suppressionOrder) latestDueTime(updatedAt moldau.Timestamp) moldau.Timestamp {
+func (o *suppressionOrder) latestDueTime(rawKey string, updatedAt moldau.Timestamp) moldau.Timestamp {
 	if updatedAt <= 0 {
-		return *o.highestDeletion
+		return min(*o.highestDeletion, o.dueBound(rawKey))
 	}
-	return min(*o.highestDue, saturate.Add(updatedAt, o.node.maxOutputDelay))
+	return min(*o.highestDue, o.dueBound(rawKey), saturate.Add(updatedAt, o.node.maxOutputDelay))
 }
 
 // isLookupBefore reports whether the current lookup is too old for an emitted change, because it was
@@ -120,7 +132,7 @@ func (r *suppressedReader[K, V]) checkLookup(key K, which rowValue) error {
 	}
 	// A later suppression sees only what this one has emitted.
 	missesChange := precedesSuppression && row.present && r.buffer.isDueForReader(row.value)
-	seesChangeEarly := !row.present && order.isLookupBefore(order.latestDueTime(updatedAt))
+	seesChangeEarly := !row.present && order.isLookupBefore(order.latestDueTime(row.rawKey, updatedAt))
 	if missesChange || seesChangeEarly {
 		r.late.countLookupOutOfOrder()
 	}

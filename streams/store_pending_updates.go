@@ -28,8 +28,12 @@ type pendingUpdates struct {
 	tag   []byte
 	key   []byte // scratch
 
-	visibleTime *moldau.Timestamp // the highest timestamp of an update that earlier lookups may see
+	visibleTime  *moldau.Timestamp // the highest timestamp of an update that earlier lookups may see
+	visibleByKey *keyTimes         // the same for each key, since the task was opened
 }
+
+// visibleTimesKey is the key under which a task holds the visibleByKey of a view.
+type visibleTimesKey struct{ *storeSpec }
 
 // updateRange has the numbers of the pending updates of a key.
 type updateRange struct{ first, end uint64 }
@@ -43,12 +47,14 @@ const (
 
 func openPendingUpdates(t *taskrunner.Task, spec *storeSpec, reader *node) *pendingUpdates {
 	cache := openEntryCache(t, spec, serde.String, serde.String, reader /* owner */)
+	newTimes := func() *keyTimes { return newKeyTimes(moldau.NoTimestamp) }
 	return &pendingUpdates{
-		task:        t,
-		name:        spec.name,
-		cache:       cache,
-		tag:         tagOfView(spec),
-		visibleTime: t.CommittedTime(spec.name),
+		task:         t,
+		name:         spec.name,
+		cache:        cache,
+		tag:          tagOfView(spec),
+		visibleTime:  t.CommittedTime(spec.name),
+		visibleByKey: taskrunner.Once(t, visibleTimesKey{spec}, newTimes),
 	}
 }
 
@@ -96,6 +102,7 @@ func (p *pendingUpdates) add(key []byte, at moldau.Timestamp, replaced string) e
 		}
 		if last.time > at { // it becomes visible before its own time
 			taskLateReads(p.task).raiseBound(p.visibleTime, last.time)
+			p.visibleByKey.raise(key, last.time)
 		}
 		update := decodePendingUpdate(last.value)
 		if update.memberExpiry.ok { // its number identifies its member, so it cannot be merged
@@ -144,6 +151,7 @@ func (p *pendingUpdates) advance(key []byte, to moldau.Timestamp) (replaced stri
 		}
 		if row.present {
 			*p.visibleTime = max(*p.visibleTime, row.time)
+			p.visibleByKey.raise(key, row.time)
 		}
 		p.set(row, "", to)
 		if expiry, ok := update.memberExpiry.Get(); ok {
