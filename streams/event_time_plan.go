@@ -422,7 +422,7 @@ func (n *node) closeAfter(high moldau.Timestamp) moldau.Timestamp {
 
 // operatorTime describes the input of an operator with the given parents.
 func (g *flowGraph) operatorTime(parents []*node) *taskrunner.OperatorTime {
-	op := &taskrunner.OperatorTime{Processors: g.processorsUpstreamOf(parents)}
+	op := &taskrunner.OperatorTime{Processors: g.retimingProcessors(parents)}
 	for _, source := range upstreamSourcesInTask(parents...) {
 		op.Sources = append(op.Sources, g.flows[source])
 	}

@@ -40,6 +40,7 @@ type node struct {
 	convertsToStream bool                     // turns table changes into records
 	emitsLateRecords bool                     // added by Late
 	isUserProcessor  bool                     // added by Process or ProcessValues
+	keepsTimestamps  bool                     // it is a processor with KeepsTimestamps
 	ignoresOrder     bool                     // its final result does not depend on the order of its input
 	timersMayForward bool                     // added by Process
 	startsStreamJoin bool                     // receives one side of a stream-stream join

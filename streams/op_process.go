@@ -93,6 +93,10 @@ func (c *ProcessorContext[K, V]) Forward(r Record[K, V]) {
 	if c.out.Timestamp == 0 {
 		c.out.Timestamp = c.timestamp
 	}
+	if c.out.Timestamp < c.timestamp && c.node.keepsTimestamps {
+		c.task.Fail(c.node.name, loweredTimestampError(c.timestamp, c.out.Timestamp))
+		return
+	}
 	c.retiming.Observe(c.timestamp, c.out.Timestamp)
 	if c.fixedKey {
 		if !c.inProcess {
@@ -103,6 +107,11 @@ func (c *ProcessorContext[K, V]) Forward(r Record[K, V]) {
 		c.out.Key, c.out.NullKey = c.key, c.nullKey
 	}
 	c.next(&c.out)
+}
+
+func loweredTimestampError(from, to moldau.Timestamp) error {
+	return fmt.Errorf("a processor with KeepsTimestamps has lowered a timestamp from %d to %d, so the record "+
+		"could be late: keep the timestamp, or remove the option", from, to)
 }
 
 // Context returns a context for calls to other services. It is canceled before Close, or
@@ -229,6 +238,7 @@ func addProcessorNode[K, V any](s Stream[K, V], prefix string, opts []ProcessOpt
 	o := parseOptions(opts)
 	n := s.b.addNode(processorNode, prefix, o)
 	n.isUserProcessor = true
+	n.keepsTimestamps = o.keepsTimestamps
 	n.skipsKeyCheck = o.skipKeyCheck
 	return n, func() {
 		for _, used := range o.stores {

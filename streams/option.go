@@ -26,6 +26,7 @@ type options struct {
 	earlyInterval      Opt[time.Duration] // EmitEarly
 	emitUnmatchedEarly bool
 	maxRecords         int
+	keepsTimestamps    bool
 
 	// Windows.
 	grace      Opt[time.Duration]
@@ -217,4 +218,15 @@ type AnyStore interface{ connectTo(*Builder, *node) }
 // WithStores connects stores to a processor. Processors that share a store run in the same task.
 func WithStores(stores ...AnyStore) ProcessOption {
 	return optionFunc(func(o *options) { o.stores = append(o.stores, stores...) })
+}
+
+// KeepsTimestamps declares that a processor never forwards a record with an earlier timestamp than that
+// of the record or timer which it is handling. If it tries to, that record or timer fails; see
+// Config.OnFailure.
+//
+// The watermark then passes the processor as it passes a Filter. Without this option, downstream event
+// time advances only with the records that arrive there, until the processor has forwarded its first
+// one. In an application that reads the output, that is so unless its partition is idle.
+func KeepsTimestamps() ProcessOption {
+	return optionFunc(func(o *options) { o.keepsTimestamps = true })
 }

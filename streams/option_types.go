@@ -198,7 +198,8 @@ type SuppressWindowsOption interface {
 	forSuppressWindows()
 }
 
-// ProcessOption is an option of Process and ProcessValues: [Named], [WithStores] or [SkipKeyCheck].
+// ProcessOption is an option of Process and ProcessValues: [Named], [WithStores], [KeepsTimestamps]
+// or [SkipKeyCheck].
 type ProcessOption interface {
 	optionSetter
 	forProcess()

@@ -114,7 +114,7 @@ func (g *flowGraph) processorTime(nodes []*node, first *node, holders, behind []
 	// the clock waited for such a holder, neither might advance. Only the deletions in the
 	// processors' stores wait for it.
 	waitsForNoProcessor := func(holder *node) bool {
-		return len(g.processorsUpstreamOf(g.nodesAwaitedByClock(holder))) == 0
+		return !hasProcessor(reachable(g.predecessors, g.nodesAwaitedByClock(holder)...))
 	}
 	awaited := filterNodes(holders, waitsForNoProcessor)
 	op.Watermark = g.watermarkInputs(slices.Concat(sources, awaited))

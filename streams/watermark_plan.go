@@ -149,11 +149,12 @@ func (g *flowGraph) isDelayedUpstream(n *node) bool {
 // emitsByClock reports whether n emits records when its clock advances.
 func (n *node) emitsByClock() bool { return n.maxOutputDelay > 0 || hasTimers(n) }
 
-// processorsUpstreamOf returns the names of the processors among the nodes and upstream of them.
-func (g *flowGraph) processorsUpstreamOf(nodes []*node) []string {
+// retimingProcessors returns the names of the processors among the nodes and upstream of them that may
+// lower timestamps.
+func (g *flowGraph) retimingProcessors(nodes []*node) []string {
 	var names []string
 	for _, n := range reachable(g.predecessors, nodes...) {
-		if n.isUserProcessor {
+		if n.isUserProcessor && !n.keepsTimestamps {
 			names = append(names, n.name)
 		}
 	}
@@ -195,7 +196,7 @@ func (g *flowGraph) describeSinks() {
 		// The records count as retimed if an upstream processor may have changed their timestamps.
 		sink := &taskrunner.Sink{
 			Watermark: g.watermarkInputs(ancestorsInTask(writers...)),
-			Retimed:   len(g.processorsUpstreamOf(writers)) > 0,
+			Retimed:   len(g.retimingProcessors(writers)) > 0,
 		}
 		if !n.hasInternalTopic && g.receivesLateRecords(writers) {
 			sink.Retimed = true // the watermark alone would make them late for their reader too

@@ -142,8 +142,8 @@ type OperatorTime struct {
 	// operator has seen, for the operator to emit all that it holds. CloseAfter is nil if the
 	// operator holds nothing.
 	CloseAfter func(high moldau.Timestamp) moldau.Timestamp
-	// Processors has the names of the user's processors upstream, in any sub-topology. They may
-	// change the timestamps of records.
+	// Processors has the names of the user's processors upstream, in any sub-topology, that may
+	// lower the timestamps of records.
 	Processors []string
 }
 
