@@ -46,9 +46,9 @@ func taskLookupOrder(task *taskrunner.Task, s *storeSpec) *lookupOrder {
 		o := &lookupOrder{
 			late:            taskLateReads(task),
 			table:           s.lookedUpTable.name,
-			highestLookup:   task.OptionalTime(s.name + "/lookup"),
-			highestUpdate:   task.OptionalTime(s.name + "/update"),
-			highestDeletion: task.OptionalTime(s.name + "/deletion"),
+			highestLookup:   task.LookupEntry(s.name + "/lookup"),
+			highestUpdate:   task.LookupEntry(s.name + "/update"),
+			highestDeletion: task.LookupEntry(s.name + "/deletion"),
 		}
 		o.restoredLookup = *o.highestLookup
 		o.restoredUpdate = *o.highestUpdate
@@ -301,7 +301,7 @@ func openJoinOrder(task *taskrunner.Task, join, side *node) *joinOrder {
 	return &joinOrder{lookupOrder{
 		late:            taskLateReads(task),
 		table:           join.name,
-		highestDeletion: task.OptionalTime(join.name + "/join"),
+		highestDeletion: task.LookupEntry(join.name + "/join"),
 	}}
 }
 

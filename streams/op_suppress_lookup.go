@@ -38,8 +38,8 @@ func taskSuppressionOrder(task *taskrunner.Task, s *storeSpec) *suppressionOrder
 			late:            taskLateReads(task),
 			node:            n,
 			dueTime:         taskDueTime(task),
-			highestDue:      task.OptionalTime(s.name + "/due"),
-			highestDeletion: task.OptionalTime(s.name + "/due-deletion"),
+			highestDue:      task.LookupEntry(s.name + "/due"),
+			highestDeletion: task.LookupEntry(s.name + "/due-deletion"),
 		}
 		o.dueByKey = newKeyTimes(*o.highestDue)
 		return o

@@ -46,7 +46,7 @@ func taskStragglerIndex[K, V any](task *taskrunner.Task, source *node) *straggle
 func (c *entryCache[K, V]) enableStragglers(task *taskrunner.Task, source *node) {
 	c.stragglers = taskStragglerIndex[K, V](task, source)
 	c.stragglers.table = c
-	c.stragglers.lastOffset = task.OptionalTime(source.topic + "/stragglers")
+	c.stragglers.lastOffset = task.LookupEntry(source.topic + "/stragglers")
 	c.stragglers.restoredOffset = moldau.Offset(*c.stragglers.lastOffset)
 }
 

@@ -234,3 +234,51 @@ func TestPlanNamesAllClocks(t *testing.T) {
 		t.Error("no task has committed a clock")
 	}
 }
+
+func TestLargeSubtopologyCountsAMissedUpdateAfterARestart(t *testing.T) {
+	t.Parallel()
+	for _, windows := range []int{12, 14, 16, 50} {
+		t.Run(fmt.Sprint(windows), func(t *testing.T) {
+			table := func(s valueStream) valueTable {
+				addWindowedSums(&generatedStream{Stream: s}, windows)
+				return s.ToTable()
+			}
+			r := newTextRun(t, 1)
+			lookupShape{table: table}.start(r, 0)
+			r.sendEach("in", versionOfA(10))
+			r.sendEach("other", rowOfA(31))
+			r.instances[0].restart()
+			r.sendEach("in", versionOfA(20))
+			r.expectOutOfOrder()
+			r.committedOffsets()
+		})
+	}
+}
+
+// The names of the writers take all the room that the partition has for its producers.
+func TestFullMetadataKeepsTheLastExtractedTime(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	var writers []textRun
+	for _, letter := range []string{"a", "b", "c"} {
+		writers = append(writers, r.startApplication(strings.Repeat(letter, 240), 1, copyPlan(t, "other", "in")))
+	}
+	b := streams.NewBuilder()
+	in := textSource(b, "in").WithTimestampExtractor(minuteInValue)
+	for range 25 {
+		streams.CountWindows(byKey(in), streams.Tumbling(time.Minute))
+	}
+	writeFinalCounts(byKey(in))
+	r.start(1, build(t, b).Plan(), textConfig())
+	for m := range 4 {
+		r.put("other", 0, minute(100+m), fmt.Sprint(m))
+		for _, writer := range writers {
+			writer.settle()
+			r.settle()
+			r.instances[0].restart()
+		}
+	}
+	r.settle()
+	r.expectCounted(3 * len(writers))
+	r.committedOffsets()
+}

@@ -74,7 +74,7 @@ func (t *Task) Clock(node, name string, lag moldau.Timestamp) *Clock {
 		}
 	}
 	if len(c.HeldSources) > 0 {
-		c.heldSources.startMark = t.OptionalTime(name + "/held")
+		c.heldSources.startMark = t.LookupEntry(name + "/held")
 	}
 	t.openReaderTime(c, name)
 	t.clocks = append(t.clocks, c)

@@ -47,6 +47,7 @@ func (t *Task) logLongWriterName(p *inputPartition, name string) {
 func (t *Task) fitProducerEntries(p *inputPartition) {
 	room := minProducerBytes + t.budget.spareBytes()
 	room -= entryBytes(producerEntryPrefix + ordinaryProducers)
+	room -= entryBytes(ordinaryLatestEntry) // or ordinaryJumpEntry
 	room -= entryBytes(omittedWritersEntry) + entryBytes(outputLimitEntry)
 	slowestFirst := slices.SortedStableFunc(slices.Values(p.clock.producers), compareProducerTimes)
 	fit := func(producer *producerTime) {
@@ -96,7 +97,6 @@ func heardAtEntry(name string) string { return hashedEntry(partitionEntryPrefix+
 func (c *sourceClock) producerDetails() entries {
 	details := make(entries)
 	maps.Copy(details, c.inactiveWriters)
-	c.addOrdinaryTimes(details)
 	for _, producer := range c.producers {
 		if producer.unlimited > producer.confirmed {
 			details[unlimitedEntry(producer.name)] = producer.unlimited

@@ -12,7 +12,7 @@ const (
 	deletionTimeEntryPrefix  = "&" // the time up to which a store has deleted what has expired
 	committedTimeEntryPrefix = "*" // a store's event time
 	findingEntryPrefix       = "+" // the result of a check of keys
-	optionalTimeEntryPrefix  = "(" // a time that serves to count or to avoid late records
+	lookupEntryPrefix        = "(" // a value that serves to count or to avoid wrong lookups
 	settingEntryPrefix       = ":" // a setting that the rows of a store depend on
 	legacyHoldPrefix         = "<" // what earlier versions committed in place of a sink's watermark
 	sinkEntryPrefix          = ">" // a sink's watermark

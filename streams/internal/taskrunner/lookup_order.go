@@ -27,9 +27,10 @@ func (t *Task) IsLookupOrderDefined() bool {
 	return startedBy == recordTrigger || startedBy == timerTrigger
 }
 
-// OptionalTime is like CommittedTime, but is committed only if the offset metadata has room.
-func (t *Task) OptionalTime(name string) *moldau.Timestamp {
-	return t.metadataEntry(hashedEntry(optionalTimeEntryPrefix, name))
+// LookupEntry is like CommittedTime for a value that serves to count or to avoid wrong lookups. If the
+// offset metadata has no room for it, the task logs a warning and runs without committing it.
+func (t *Task) LookupEntry(name string) *moldau.Timestamp {
+	return t.metadataEntry(hashedEntry(lookupEntryPrefix, name))
 }
 
 var errOutOfOrder = errors.New("a lookup has missed an update of its row or has seen a later one, or an aggregate " +

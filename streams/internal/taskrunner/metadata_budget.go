@@ -14,7 +14,8 @@ import (
 // Brokers limit the size of offset metadata, in which a task commits named values (entries). A task
 // decides which of them it commits when it opens, in this order (docs/adr/0083):
 //  1. Results depend on the required entries. An instance refuses to start if they do not fit.
-//  2. The checks notice a changed topology or lost state. A task logs a warning if it omits any.
+//  2. The checks notice a changed topology, lost state or wrong lookups. A task logs a warning if it
+//     omits any.
 //  3. The optional entries make those checks more precise, or serve tools.
 //
 // Metadata that is too large in the format of Kafka Streams is packed into a denser one. Kafka
@@ -199,7 +200,7 @@ func (t *Task) chooseMetadataEntries() (err error) {
 	if err != nil {
 		return err
 	}
-	var required, ofProcessors, ofIncompleteStores, settings, optionalTimes, unused []string
+	var required, ofProcessors, ofIncompleteStores, settings, ofLookups, unused []string
 	for _, name := range slices.Sorted(maps.Keys(t.metadata)) {
 		switch {
 		case slices.Contains(t.budget.names, name): // it already has room, even if it is not used yet
@@ -212,8 +213,8 @@ func (t *Task) chooseMetadataEntries() (err error) {
 			ofIncompleteStores = append(ofIncompleteStores, name)
 		case strings.HasPrefix(name, settingEntryPrefix):
 			settings = append(settings, name)
-		case strings.HasPrefix(name, optionalTimeEntryPrefix):
-			optionalTimes = append(optionalTimes, name)
+		case strings.HasPrefix(name, lookupEntryPrefix):
+			ofLookups = append(ofLookups, name)
 		default:
 			required = append(required, name)
 		}
@@ -221,32 +222,25 @@ func (t *Task) chooseMetadataEntries() (err error) {
 	if !t.budget.reserve(required...) { // the plan has missed some
 		return tooManyOperatorsError(int(t.ID.Sub))
 	}
+	var omitted []string
+	fit := func(subject string, names ...string) {
+		for _, name := range names {
+			if !t.budget.reserve(name) {
+				delete(t.metadata, name)
+				omitted = append(omitted, subject)
+			}
+		}
+	}
 	// These say whether a processor has lowered timestamps. The highest value among all tasks
 	// counts, so all tasks or none must commit each. They therefore come before the entries that
 	// only some tasks have.
-	var omitted []string
-	for _, name := range ofProcessors {
-		if !t.budget.reserve(name) {
-			delete(t.metadata, name)
-			omitted = append(omitted, "the timestamps of a processor")
-		}
+	fit("the timestamps of a processor", ofProcessors...)
+	if i.deadLetterSink != nil {
+		fit("the watermark of dead letters", deadLetterEntry)
 	}
-	if i.deadLetterSink != nil && !t.budget.reserve(deadLetterEntry) {
-		delete(t.metadata, deadLetterEntry)
-		omitted = append(omitted, "the watermark of dead letters")
-	}
-	for _, name := range ofIncompleteStores {
-		if !t.budget.reserve(name) {
-			delete(t.metadata, name)
-			omitted = append(omitted, "whether a store has missed input")
-		}
-	}
-	for _, name := range settings {
-		if !t.budget.reserve(name) {
-			delete(t.metadata, name)
-			omitted = append(omitted, "the interval of EmitEarly")
-		}
-	}
+	fit("whether a store has missed input", ofIncompleteStores...)
+	fit("the interval of EmitEarly", settings...)
+	fit("the order of lookups across a restart", ofLookups...)
 	omittedNames := t.addGeneratedNames() // of stores and topics, to detect that a change has renamed them
 	omittedStores := t.fitStoreEntries()
 	omitted = slices.Concat(omitted, omittedNames, omittedStores)
@@ -258,7 +252,7 @@ func (t *Task) chooseMetadataEntries() (err error) {
 	t.fitCommitEntry()
 	t.addOutputEntries()
 	t.fitWatermarkEntries()
-	for _, name := range slices.Concat(optionalTimes, unused) {
+	for _, name := range unused {
 		if !t.budget.reserveOptional(name) {
 			delete(t.metadata, name)
 		}

@@ -348,6 +348,7 @@ func (p *inputPartition) addClockEntries(to entries) {
 	if p.clock.hasOnlyOrdinaryProducers() { // the times above are theirs
 		return
 	}
+	p.clock.addOrdinaryTimes(to)
 	for _, producer := range p.clock.producers {
 		switch {
 		case producer.isOmitted:
@@ -425,10 +426,10 @@ func (p *inputPartition) restoreOrdinaryProducers(times partitionTimes, from ent
 	ordinary.run = jumpRun{start: from.get(jumpStartEntry), records: int64(from[jumpRecordsEntry])}
 }
 
-// addOrdinaryTimes adds the unconfirmed time of the ordinary producers, if they share the partition with others.
+// addOrdinaryTimes adds the unconfirmed time of the ordinary producers, who share the partition with others.
 func (c *sourceClock) addOrdinaryTimes(to entries) {
 	ordinary := c.findProducer(ordinaryProducers)
-	if ordinary == nil || c.hasOnlyOrdinaryProducers() || ordinary.last <= ordinary.confirmed {
+	if ordinary == nil || ordinary.last <= ordinary.confirmed {
 		return
 	}
 	if ordinary.latest(c.config) == ordinary.last {
