@@ -2,6 +2,7 @@ package batchtest
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -410,4 +411,62 @@ func TestUpdateOfAnotherTableFiresNoTimerWithItsOwnTime(t *testing.T) {
 	r.start(1, build(t, b).Plan(), textConfig())
 	r.settle()
 	r.expectLookups([]event{rowOfA(41)}, updates)
+}
+
+// sendAsBacklog repeats the last event so often that the records move the watermark without a poll.
+func (r textRun) sendAsBacklog(topic string, events ...event) {
+	repeated := slices.Repeat(events[len(events)-1:], 1100)
+	r.sendBatches(topic, 100, slices.Concat(events, repeated)...)
+}
+
+// Another processor of the task gets the table's input, or one that precedes it at equal timestamps.
+func TestRecordOfAnotherProcessorFiresNoTimerBeforeAnUpdate(t *testing.T) {
+	t.Parallel()
+	for _, topic := range []string{"in", "customers"} {
+		t.Run(topic, func(t *testing.T) {
+			b := streams.NewBuilder().SortInputs(0)
+			sources := map[string]valueStream{
+				"customers": streams.Source(b, "customers", serde.String, serde.Int64),
+				"in":        streams.Source(b, "in", serde.String, serde.Int64),
+			}
+			sources["customers"].Merge(sources["in"]) // keeps both topics in one sub-topology
+			lookUpInTimers(b, plainRows(sources["in"]))
+			processWith(sources[topic], func(*valueContext, valueRecord) error { return nil })
+			r := newTextRun(t, 1)
+			r.createTopic("customers", 1)
+			updates := []event{versionOfA(10), rowOf("b", 41), versionOfA(41), versionOfA(100)}
+			r.sendAsBacklog("customers", updates...)
+			r.sendAsBacklog("in", updates...)
+			r.sendAsBacklog("other", rowOfA(11), rowOf("b", 81), rowOf("b", 101))
+			r.start(1, build(t, b).Plan(), textConfig())
+			r.settle()
+			r.expectLookups([]event{rowOfA(41)}, updates)
+		})
+	}
+}
+
+// The other processor's input does not wait for the table, which is some commits behind.
+func TestInputThatRunsAheadOfATableFiresNoTimer(t *testing.T) {
+	t.Parallel()
+	for _, sorts := range []bool{false, true} {
+		t.Run(fmt.Sprint(sorts), func(t *testing.T) {
+			b := streams.NewBuilder()
+			if sorts {
+				b.SortInputs(0)
+			}
+			in := streams.Source(b, "in", serde.String, serde.Int64)
+			returned := in.Repartition()
+			in.Merge(returned) // keeps both topics in one sub-topology
+			lookUpInTimers(b, plainRows(returned))
+			processWith(in, func(*valueContext, valueRecord) error { return nil })
+			r := newTextRun(t, 1)
+			r.start(1, build(t, b).Plan(), textConfig())
+			r.sendEach("in", versionOfA(10), versionOfA(12), versionOfA(14))
+			r.sendEach("other", rowOfA(11), rowOf("b", 81), rowOf("b", 101))
+			updates := []event{versionOfA(20), rowOf("c", 60), rowOf("c", 70), rowOf("c", 100)}
+			r.sendAsBacklog("in", updates...)
+			r.settle()
+			r.expectLookups([]event{rowOfA(41)}, updates)
+		})
+	}
 }

@@ -89,20 +89,24 @@ func (t *Task) progressTowards(target awaitedTarget, c *Clock, s *progressSnapsh
 	return max(limit, moldau.NoTimestamp)
 }
 
-// ignoresRecordsOf reports whether f is no input of c, and may be ahead of its InOrderWith.
-func (c *Clock) ignoresRecordsOf(f *Flow) bool {
-	mayOvertake := func(other *Flow) bool { return !f.waitsFor(other) }
-	return slices.ContainsFunc(c.InOrderWith, mayOvertake) && !slices.Contains(c.Watermark.Sources, f)
-}
-
-// timeBefore returns how far c may advance before the record of in is processed. The updates of a table
-// precede the timers with the same time, as they precede other lookups.
-func (c *Clock) timeBefore(in *Input) moldau.Timestamp {
+// observeInOrder is like Observe for the record of in, and a clock that has InOrderWith. The clock moves
+// only as far as the merge order shows those tables to be complete. Their updates precede the timers with
+// the same time, as they precede other lookups.
+func (c *Clock) observeInOrder(in *Input) {
 	f := in.source.Flow
-	if slices.Contains(c.InOrderWith, f) && !slices.Contains(c.Watermark.Sources, f) {
-		return in.Time - 1
+	mayBeBehind := func(table *Flow) bool { return !f.waitsFor(table) }
+	mayHaveSameTime := func(table *Flow) bool { return table.Rank >= f.Rank }
+	switch {
+	case slices.ContainsFunc(c.InOrderWith, mayBeBehind):
+		if slices.Contains(c.Watermark.Sources, f) {
+			*c.high = max(*c.high, in.Time)
+		}
+	case slices.ContainsFunc(c.InOrderWith, mayHaveSameTime):
+		*c.high = max(*c.high, in.Time)
+		c.moveTo(min(in.Time-1, c.watermark.time) - c.lag)
+	default:
+		c.Observe(in.Time)
 	}
-	return in.Time
 }
 
 // timeProcessed returns a time up to which the lane has no record left of the accepted cuts.

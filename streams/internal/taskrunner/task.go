@@ -318,10 +318,12 @@ func (t *Task) advanceToRecord(in *Input) error {
 		t.updateWatermarks()
 	}
 	for _, c := range t.processorClocks {
-		if c.ignoresRecordsOf(in.source.Flow) {
-			continue
+		if len(c.InOrderWith) == 0 {
+			c.Observe(in.Time)
+		} else {
+			c.observeInOrder(in)
 		}
-		isAlarmDue := c.Observe(c.timeBefore(in)) >= c.nextAlarm
+		isAlarmDue := c.Now() >= c.nextAlarm
 		if !isAlarmDue || c.isRecordBetweenResults {
 			continue
 		}
