@@ -201,3 +201,31 @@ func TestWatermarkJumpIsReported(t *testing.T) {
 		}
 	})
 }
+
+func TestStepsOfSparseInputAreNoJumps(t *testing.T) {
+	forEachGrouping(t, func(t *testing.T, plan *taskrunner.Plan) {
+		for name, c := range map[string]struct {
+			minutes []int
+			isLive  bool
+		}{
+			"live":   {minutes: []int{0, 1, 2, 12}, isLive: true},
+			"replay": {minutes: []int{0, 3, 6, 9, 12, 12}},
+		} {
+			config := textConfig()
+			log := captureLog(&config)
+			r := newTextRun(t, 1)
+			r.start(1, plan, config)
+			for _, m := range c.minutes {
+				if c.isLive {
+					r.elapsed = time.Duration(m) * time.Minute
+				}
+				r.putMinutes(m)
+			}
+			r.putMinutes(10, 1)
+			r.expectLate(2)
+			if strings.Contains(log.String(), "the watermark jumped") {
+				t.Errorf("%s: the log reports a jump", name)
+			}
+		}
+	})
+}

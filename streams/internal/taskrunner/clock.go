@@ -31,7 +31,8 @@ type Clock struct {
 	// readers delays the deletion of expired entries from the operator's store until the joins and
 	// processors that read the store have passed them. It is nil if there are none.
 	readers   *readerTime
-	jump      clockJump    // the last large step, which may explain late records
+	jump      clockJump    // the last one, which may explain late records
+	pace      clockPace    // decides which steps are jumps
 	onAdvance func() error // nil if the operator has no time-driven work
 	backlog   backlog      // the time-driven work that the operator has postponed
 	local     bool         // it advances only with the operator's own records
@@ -76,6 +77,7 @@ func (t *Task) Clock(node, name string, lag moldau.Timestamp) *Clock {
 	if len(c.HeldSources) > 0 {
 		c.heldSources.startMark = t.LookupEntry(name + "/held")
 	}
+	c.pace = clockPace{wallClock: &t.worker.now, reached: *c.now, reachedAt: t.worker.now}
 	t.openReaderTime(c, name)
 	t.clocks = append(t.clocks, c)
 	return c
@@ -226,6 +228,7 @@ func (t *Task) advanceClocks(s *progressSnapshot) error {
 		if err := cmp.Or(t.advanceClock(c, target-c.lag), t.fatal); err != nil {
 			return err
 		}
+		c.pace.sample(*c.now)
 	}
 	return nil
 }
