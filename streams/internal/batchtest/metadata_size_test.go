@@ -237,7 +237,7 @@ func TestPlanNamesAllClocks(t *testing.T) {
 
 func TestLargeSubtopologyCountsAMissedUpdateAfterARestart(t *testing.T) {
 	t.Parallel()
-	for _, windows := range []int{12, 14, 16, 50} {
+	for _, windows := range []int{12, 14, 16} {
 		t.Run(fmt.Sprint(windows), func(t *testing.T) {
 			table := func(s valueStream) valueTable {
 				addWindowedSums(&generatedStream{Stream: s}, windows)

@@ -240,10 +240,10 @@ func (t *Task) chooseMetadataEntries() (err error) {
 	}
 	fit("whether a store has missed input", ofIncompleteStores...)
 	fit("the interval of EmitEarly", settings...)
-	fit("the order of lookups across a restart", ofLookups...)
 	omittedNames := t.addGeneratedNames() // of stores and topics, to detect that a change has renamed them
 	omittedStores := t.fitStoreEntries()
 	omitted = slices.Concat(omitted, omittedNames, omittedStores)
+	fit("the order of lookups across a restart", ofLookups...)
 	t.fitCopyGeneration()
 	t.fitOptionalStoreEntries()
 	t.fitPartitionCounts()
