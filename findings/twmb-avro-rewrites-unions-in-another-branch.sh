@@ -5,7 +5,8 @@
 # By default a decoded union does not say which branch it came from, and the encoder chooses one that
 # accepts the Go value. A timestamp thus loses its time of day to a date branch, a time of 1 ms becomes the
 # long 1000000, and a map whose only key is "null" is taken for a tagged null. The option TaggedUnions
-# prevents all three. Moldau's Avro serde sets it for schemas with the first two kinds of union.
+# prevents all three. Moldau's Avro serde sets it for schemas with the first two kinds of union. For the
+# third, it adds a tag before it encodes the map.
 #
 # Steps: decode and encode three values, without and with that option. Observed, in hexadecimal:
 #

@@ -70,6 +70,7 @@ type format[T any] struct {
 	aliases    []string
 	isRecord   bool
 	decodeOpts []avro.Opt
+	encode     func([]byte, T) ([]byte, error)
 }
 
 func newFormat[T any](schema *avro.Schema) *format[T] {
@@ -79,14 +80,17 @@ func newFormat[T any](schema *avro.Schema) *format[T] {
 		// Without its name, a value would be written again as the first type that accepts it.
 		f.decodeOpts = []avro.Opt{avro.TaggedUnions()}
 	}
+	f.encode = newEncoder[T](schema, f.decodesTags())
 	return f
 }
+
+func (f format[T]) decodesTags() bool { return len(f.decodeOpts) > 0 }
 
 func (format[T]) Type() string         { return "AVRO" }
 func (f format[T]) RecordName() string { return f.name }
 func (f format[T]) Aliases() []string  { return f.aliases }
 
-func (f format[T]) Append(dst []byte, v T) ([]byte, error) { return f.schema.AppendEncode(dst, &v) }
+func (f format[T]) Append(dst []byte, v T) ([]byte, error) { return f.encode(dst, v) }
 
 func (f format[T]) Decode(b []byte) (v T, err error) {
 	rest, err := f.schema.Decode(b, &v, f.decodeOpts...)
@@ -111,7 +115,7 @@ func (f format[T]) Encoder(s registry.Schema, _ bool) (func([]byte, T) ([]byte, 
 	if f.isRecord && len(branches) > 0 {
 		return f.branchEncoder(branches)
 	}
-	encode := format[T]{schema: writer}.Append
+	encode := newEncoder[T](writer, f.decodesTags())
 	// Confluent's serdes write a value of the primitive type bytes without its length.
 	if !isBytes(writer) {
 		return encode, nil

@@ -25,6 +25,8 @@ type encoder struct {
 	// budget is the work that remains, roughly in bytes. Trying the branches of nested unions can take
 	// exponential time.
 	budget int
+	// isInDefault is set within the default of a field, where unions do not name their branches.
+	isInDefault bool
 }
 
 var errTooComplex = errors.New("the value is too large or ambiguous; name the branches of its unions")
@@ -269,12 +271,13 @@ func (e *encoder) appendRecord(dst []byte, n *node, members map[string]any, dept
 		switch {
 		case ok:
 			used++
+			dst, err = e.append(dst, n.children[i], v, depth+1)
 		case field.HasDefault:
-			v = field.Default
+			dst, err = e.appendDefault(dst, n.children[i], field.Default, depth+1)
 		default:
-			return nil, within("."+field.Name, errors.New("it is missing and has no default"))
+			err = errors.New("it is missing and has no default")
 		}
-		if dst, err = e.append(dst, n.children[i], v, depth+1); err != nil {
+		if err != nil {
 			return nil, within("."+field.Name, err)
 		}
 	}
@@ -282,6 +285,14 @@ func (e *encoder) appendRecord(dst []byte, n *node, members map[string]any, dept
 		return nil, fmt.Errorf("%s has no field %.40q", n.name, firstUnknown(members, n.Fields))
 	}
 	return dst, nil
+}
+
+func (e *encoder) appendDefault(dst []byte, n *node, v any, depth int) ([]byte, error) {
+	wasInDefault := e.isInDefault
+	e.isInDefault = true
+	dst, err := e.append(dst, n, v, depth)
+	e.isInDefault = wasInDefault
+	return dst, err
 }
 
 func firstUnknown(members map[string]any, fields []avro.SchemaField) string {
@@ -299,16 +310,21 @@ type choice struct {
 }
 
 // choices returns the ways to read v as a value of a union, with the most likely first.
-func choices(union *node, v any) (list []choice) {
+func (e *encoder) choices(union *node, v any) (list []choice) {
+	var unusual []choice // branches that accept this JSON value but usually have another form
 	if members, ok := v.(map[string]any); ok && len(members) == 1 {
 		for name, inner := range members {
-			if index, isBranch := union.indexes[name]; isBranch {
+			index, isBranch := union.indexes[name]
+			switch {
+			case !isBranch || e.isInDefault:
+			case union.children[index].Type == "null": // neither form of JSON prints this name
+				unusual = append(unusual, choice{index, inner})
+			default:
 				list = append(list, choice{index, inner})
 			}
 		}
 	}
 	kind := kindOf(v)
-	var unusual []choice // branches that accept this kind of JSON value but usually have another
 	for i, branch := range union.children {
 		if branch.kind() == kind {
 			list = append(list, choice{i, v})
@@ -322,7 +338,7 @@ func choices(union *node, v any) (list []choice) {
 func (e *encoder) appendUnion(dst []byte, n *node, v any, depth int) ([]byte, error) {
 	e.budget -= len(n.children)
 	var firstErr error
-	for _, c := range choices(n, v) {
+	for _, c := range e.choices(n, v) {
 		b, err := e.append(binary.AppendVarint(dst, int64(c.index)), n.children[c.index], c.value, depth+1)
 		if err == nil || e.budget < 0 {
 			return b, err

@@ -92,9 +92,9 @@ func (f format[T]) branchEncoder(branches []branch) (func([]byte, T) ([]byte, er
 	if index < 0 {
 		return nil, fmt.Errorf("the union has no type %s", f.name)
 	}
-	schema := branches[index].schema
+	encode := newEncoder[T](branches[index].schema, f.decodesTags())
 	return func(dst []byte, v T) ([]byte, error) {
-		return schema.AppendEncode(binary.AppendVarint(dst, int64(index)), &v)
+		return encode(binary.AppendVarint(dst, int64(index)), v)
 	}, nil
 }
 
