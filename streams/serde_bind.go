@@ -46,6 +46,7 @@ func topicContext(topic string, internal, key bool, headers *[]Header) serde.Con
 
 // dependsOnTopic reports whether the encoding of s depends on its context.
 func dependsOnTopic[T any](s serde.Serde[T]) bool {
-	_, ok := s.(serde.Binder[T])
-	return ok
+	_, isBinder := s.(serde.Binder[T])
+	_, isJSON := s.(typeChecker) // it uses its context only to reject values
+	return isBinder && !isJSON
 }

@@ -19,6 +19,9 @@ import (
 // encoding/json ignores a marshaler with a pointer receiver unless a pointer or a slice leads to the
 // value, with no map in between. Build rejects such a type if it also has an unmarshaler or would
 // lose data. Use *big.Int, for example, and not big.Int.
+//
+// JSON cannot hold a string that is not valid UTF-8. In an output topic, its invalid bytes become
+// U+FFFD. With any [Usage] but External, such as in a store, Append fails instead.
 func JSON[T any]() Serde[T] { return jsonSerde[T]{} }
 
 type jsonSerde[T any] struct{}
@@ -36,6 +39,14 @@ func (jsonSerde[T]) Append(dst []byte, v T) ([]byte, error) {
 func (jsonSerde[T]) Decode(b []byte) (v T, err error) {
 	err = json.Unmarshal(b, &v)
 	return v, err
+}
+
+// Bind implements Binder. The context decides which values are accepted, but not how they are encoded.
+func (s jsonSerde[T]) Bind(c Context) Serde[T] {
+	if c.Usage == External {
+		return s
+	}
+	return internalJSONSerde[T]{s}
 }
 
 // CheckType returns an error if encoding would lose the contents of a struct in T. If key is set, it

@@ -42,3 +42,15 @@ func TestJSONSchema(t *testing.T) {
 		expectError(t, err, "registry.References", false)
 	}
 }
+
+func TestJSONSchemaWithInvalidUTF8(t *testing.T) {
+	t.Parallel()
+	_, client := start(t)
+	s := must(jsonschema.Serde[string](client, `{"type":"string"}`))
+	for _, usage := range []serde.Usage{serde.External, serde.Repartition, serde.Store, serde.Transient} {
+		_, err := serde.Bind(s, serde.Context{Topic: "t", Usage: usage}).Append(nil, "\xff")
+		if (err == nil) != (usage == serde.External) {
+			t.Errorf("usage %d: Append returned %v", usage, err)
+		}
+	}
+}

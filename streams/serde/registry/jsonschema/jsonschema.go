@@ -35,7 +35,8 @@ func Unvalidated[T any](c *registry.Client, schema string, opts ...registry.Opti
 func newSerde[T any](c *registry.Client, schema string, validate bool, opts []registry.Option) (serde.Serde[T], error) {
 	return registry.NewSerde(c, registry.Schema{Text: schema}, func(s registry.Schema) (registry.Format[T], error) {
 		own, err := compile(s)
-		return format[T]{serde.JSON[T](), own, validate}, err
+		internal := serde.Bind(serde.JSON[T](), serde.Context{Usage: serde.Store}) // rejects invalid UTF-8
+		return format[T]{internal, own, validate}, err
 	}, opts...)
 }
 
@@ -77,15 +78,19 @@ func (format[T]) Namer(s registry.Schema, _ /* external */ bool) (func([]byte) (
 
 // Encoder and Decoder validate only in external topics, which other applications also use.
 func (f format[T]) Encoder(s registry.Schema, external bool) (func([]byte, T) ([]byte, error), error) {
-	if !external || !f.validate {
+	if !external {
 		return f.Append, nil
+	}
+	encode := serde.JSON[T]().Append
+	if !f.validate {
+		return encode, nil
 	}
 	schema, err := compile(s)
 	if err != nil {
 		return nil, err
 	}
 	return func(dst []byte, v T) ([]byte, error) {
-		b, err := f.Append(dst, v)
+		b, err := encode(dst, v)
 		if err != nil {
 			return dst, err
 		}
