@@ -199,14 +199,14 @@ func (t *topN[G, K, V]) hideExpiredRows(ranked GroupedTable[G, KeyValue[K, V]]) 
 	n.trackExpiry = func() { *ranked.isLookedUp = true }
 	t.ranking.timeToLive = ranked.ttl
 	openCurrentTop := func(task *taskrunner.Task) rowWithoutExpired[G, []KeyValue[K, V]] {
-		ranking := t.openRanking(task)
+		heads := t.openHeads(task)
 		groups := bindForInProcessUse(t.result.keys)
-		return func(group G, _ []KeyValue[K, V], _ moldau.Timestamp) (Opt[[]KeyValue[K, V]], error) {
+		return func(group G, _ []KeyValue[K, V], now moldau.Timestamp) (Opt[[]KeyValue[K, V]], error) {
 			prefix, err := groupPrefix(groups, group)
 			if err != nil {
 				return None[[]KeyValue[K, V]](), err
 			}
-			top, err := t.readTop(ranking, prefix)
+			top, err := heads.lookUpTop(prefix, now)
 			return Opt[[]KeyValue[K, V]]{top, len(top) > 0}, err
 		}
 	}
@@ -217,26 +217,20 @@ func (t *topN[G, K, V]) openRanking(task *taskrunner.Task) *entryCache[string, K
 	return openEntryCache(task, t.ranking, serde.String, t.rows, t.result.out.node /* owner */)
 }
 
+type rankingHeadsKey struct{ ranking *storeSpec }
+
+// openHeads returns the heads that the operator shares with the lookups in its result.
+func (t *topN[G, K, V]) openHeads(task *taskrunner.Task) *rankingHeads[KeyValue[K, V]] {
+	return taskrunner.Once(task, rankingHeadsKey{t.ranking}, func() *rankingHeads[KeyValue[K, V]] {
+		return newRankingHeads(t.openRanking(task), t.n)
+	})
+}
+
 // groupPrefix returns what the keys of a group's rows in the ranking start with: the group's length
 // and bytes.
 func groupPrefix[G any](groups serde.Serde[G], group G) ([]byte, error) {
 	encoded, err := groups.Append(nil, group)
 	return append(binary.AppendUvarint(nil, uint64(len(encoded))), encoded...), err
-}
-
-// readTop returns the highest rows of a group that have not expired by the task's read time.
-func (t *topN[G, K, V]) readTop(
-	ranking *entryCache[string, KeyValue[K, V]], prefix []byte,
-) (top []KeyValue[K, V], failed error) {
-	ranking.scan(prefixRange(prefix), func(row KeyValue[string, KeyValue[K, V]], err error) bool {
-		if err != nil {
-			failed = err
-			return false
-		}
-		top = append(top, row.Value)
-		return len(top) < t.n
-	})
-	return top, failed
 }
 
 // sortableScore returns an unsigned number that has the order of score. Non-negative scores get the
@@ -262,13 +256,12 @@ func sortableScore[S Score](score S) uint64 {
 // is therefore the start of a prefix scan.
 type ranker[G, K, V any] struct {
 	*topN[G, K, V]
-	top      *tableWriter[G, []KeyValue[K, V]]   // the result
-	all      *entryCache[string, KeyValue[K, V]] // the ranking
-	heads    *rankingHeads[KeyValue[K, V]]       // the first keys of its groups
-	readTime *moldau.Timestamp                   // the task's reads skip the rows that have expired by this time
-	groups   serde.Serde[G]
-	keys     serde.Serde[K]
-	dropped  *taskrunner.DropCounters
+	top     *tableWriter[G, []KeyValue[K, V]]   // the result
+	all     *entryCache[string, KeyValue[K, V]] // the ranking
+	heads   *rankingHeads[KeyValue[K, V]]       // the first keys of its groups
+	groups  serde.Serde[G]
+	keys    serde.Serde[K]
+	dropped *taskrunner.DropCounters
 
 	// These are nil unless there is a retention.
 	clock     *taskrunner.Clock // the event time that the input has reached
@@ -281,15 +274,14 @@ func (t *topN[G, K, V]) open(task *taskrunner.Task, o *options) *ranker[G, K, V]
 	// Groups and keys are only parts of a rank key. Bound for in-process use, a schema registry
 	// serde encodes them without a schema ID, which could change.
 	r := &ranker[G, K, V]{
-		topN:     t,
-		top:      t.result.openWriter(task, o),
-		all:      t.openRanking(task),
-		readTime: taskReadTime(task),
-		groups:   bindForInProcessUse(t.result.keys),
-		keys:     bindForInProcessUse(t.rows.keys),
-		dropped:  task.DropCounters(n.name),
+		topN:    t,
+		top:     t.result.openWriter(task, o),
+		all:     t.openRanking(task),
+		heads:   t.openHeads(task),
+		groups:  bindForInProcessUse(t.result.keys),
+		keys:    bindForInProcessUse(t.rows.keys),
+		dropped: task.DropCounters(n.name),
 	}
-	r.heads = newRankingHeads(r.all, t.n)
 	if t.retention > 0 {
 		ttl := t.windowLifetime()
 		r.clock = task.Clock(n.name, t.result.store.name, 0 /* lag */)
@@ -311,7 +303,7 @@ func (r *ranker[G, K, V]) removeExpired() error {
 
 func (r *ranker[G, K, V]) removeRow(entry *cacheEntry[string, KeyValue[K, V]]) {
 	r.all.remove(entry)
-	r.heads.recordWrite(entry.rawKey, false /* isPresent */)
+	r.heads.recordWrite(headKey{raw: entry.rawKey}, false /* isPresent */)
 }
 
 func (r *ranker[G, K, V]) process(in *Record[G, Change[KeyValue[K, V]]]) error {
@@ -377,7 +369,7 @@ func (r *ranker[G, K, V]) write(rankKey string, row Opt[KeyValue[K, V]], ts mold
 	r.all.markDirty(entry)
 	entry.value, entry.present = row.Get()
 	entry.time = ts
-	r.heads.recordWrite(rankKey, row.ok)
+	r.heads.recordWrite(headKey{raw: rankKey, time: ts}, row.ok)
 	return nil
 }
 
@@ -411,7 +403,6 @@ func (r *ranker[G, K, V]) updateTop(
 		}
 	}
 	// Read expired rows too, because the stored top keeps a row until its tombstone arrives.
-	*r.readTime = moldau.NoTimestamp
 	top, err := r.heads.readTop(prefix)
 	if err != nil {
 		return err

@@ -68,19 +68,29 @@ func (c *entryCache[K, V]) scan(keys rawRange, yield func(KeyValue[K, V], error)
 	if keys.high != nil && bytes.Compare(keys.low, keys.high) >= 0 {
 		return
 	}
+	// Expired entries are deleted by the watermark, the event time that all input has reached. A
+	// scan that is behind it may miss some that were alive at its time, so the metrics count it as
+	// late.
+	c.deletions.countIfLateRead(c.currentReadTime())
+	c.scanAt(c.currentReadTime(), keys, func(row KeyValue[K, V], _ moldau.Timestamp, err error) bool {
+		return yield(row, err)
+	})
+}
+
+// timedYield receives the entries of a scan with their timestamps.
+type timedYield[K, V any] = func(KeyValue[K, V], moldau.Timestamp, error) bool
+
+// scanAt yields the entries that have not expired by the given time. The range must not be empty.
+func (c *entryCache[K, V]) scanAt(at moldau.Timestamp, keys rawRange, yield timedYield[K, V]) {
 	s := &cacheScan[K, V]{
 		cache:   c,
 		reverse: keys.reverse,
 		changed: c.dirtyInRange(string(keys.low), string(keys.high)),
-		time:    c.currentReadTime(),
+		time:    at,
 		yield:   yield,
 	}
-	// Expired entries are deleted by the watermark, the event time that all input has reached. A
-	// scan that is behind it may miss some that were alive at its time, so the metrics count it as
-	// late.
-	c.deletions.countIfLateRead(s.time)
 	if err := s.run(keys); err != nil && !s.isStopped {
-		yield(KeyValue[K, V]{}, err)
+		yield(KeyValue[K, V]{}, moldau.NoTimestamp, err)
 	}
 }
 
@@ -92,7 +102,7 @@ type cacheScan[K, V any] struct {
 	changed   []int32          // the remaining slots whose keys the store may lack, in the order of the scan
 	time      moldau.Timestamp // entries that have expired by this time are skipped
 	isDelayed bool             // it yields the rows as they were at that time; see replacedRows
-	yield     func(KeyValue[K, V], error) bool
+	yield     timedYield[K, V]
 	isStopped bool // by yield
 }
 
@@ -178,7 +188,7 @@ func (s *cacheScan[K, V]) yieldEntry(entry *cacheEntry[K, V]) (err error) {
 		row, ts, err = s.cache.replacedRow(entry.rawKey, s.time)
 	}
 	if row.ok && !s.cache.timeToLive.hasExpired(ts, s.time) {
-		s.isStopped = !s.yield(KeyValue[K, V]{entry.key, row.value}, nil)
+		s.isStopped = !s.yield(KeyValue[K, V]{entry.key, row.value}, ts, nil)
 	}
 	return err
 }
