@@ -58,6 +58,9 @@ func TestLargeSubtopology(t *testing.T) {
 		if isLogged := strings.Contains(log.String(), "no room for all checks"); isLogged != (windows == 50) {
 			t.Errorf("%d windows: the log reports omitted checks: %v", windows, isLogged)
 		}
+		if windows == 50 && !strings.Contains(log.String(), "the order of lookups") {
+			t.Error("the log does not say that the times of lookups are omitted")
+		}
 	}
 }
 
