@@ -303,7 +303,7 @@ func (g *flowGraph) whyClockCannotPrecede(detour *node) string {
 	for _, n := range ancestorsInTask(detour.detourFrom...) {
 		switch {
 		case n.isSort():
-			return n.name + " emits records by a clock: sort behind the loop instead"
+			return n.name + " emits records by a clock: use Builder.SortInputs, or sort behind the loop"
 		case n.maxOutputDelay == 0 && !n.timersMayForward:
 		case slices.Contains(g.awaitedBy(n), detour):
 			return n.name + " emits records by a clock that would wait for those records" + remedy
