@@ -18,7 +18,7 @@ func (g *flowGraph) describeCopiesOfDetours() {
 		for _, source := range g.copySources(detour) {
 			flow.Copies = append(flow.Copies, g.flows[source])
 		}
-		for _, view := range g.viewsReadByCopies(detour) {
+		for _, view := range slices.Concat(g.viewsReadByCopies(detour), g.viewsReadBySubscriptions(detour)) {
 			flow.Views = append(flow.Views, view.name)
 		}
 		behindState := g.sourcesBehindState(detour)
@@ -86,7 +86,7 @@ func (g *flowGraph) whyCausesAreLost(detour *node) string {
 			isBehindN := func(feeder *node) bool { return g.runsAheadOf(n, feeder) }
 			runsAhead := n.kind == sourceNode && slices.ContainsFunc(g.sourcesFeeding(source), isBehindN)
 			hasTableAhead := n.letsTableRunAhead() && sharesNode(n.joinedWith, results)
-			if runsAhead || hasTableAhead {
+			if runsAhead || (hasTableAhead && !g.respondsToFeeders(n, detour)) {
 				return prefix + n.name + " lets later records run ahead there: " + directBranchRemedy
 			}
 		}
@@ -196,6 +196,40 @@ func (g *flowGraph) viewsReadByCopies(detour *node) (views []*storeSpec) {
 	return slices.DeleteFunc(views, func(view *storeSpec) bool { return !slices.Contains(results, view.auxiliaryOf) })
 }
 
+// viewsReadBySubscriptions returns the stores of the views from which foreign-key joins respond
+// with copies of the detour's records.
+func (g *flowGraph) viewsReadBySubscriptions(detour *node) (views []*storeSpec) {
+	for _, source := range g.sourcesBehindState(detour) {
+		for _, n := range g.contributorsInTask(source) {
+			if g.respondsToFeeders(n, detour) {
+				views = append(views, n.viewStores...)
+			}
+		}
+	}
+	return views
+}
+
+// respondsToFeeders reports whether n answers the subscriptions of a foreign-key join whose two
+// tables change only in the steps of the detour's feeders. Its view can then hide an update until
+// the task has that step among the causes of its responses. The update's marker ensures that.
+func (g *flowGraph) respondsToFeeders(n, detour *node) bool {
+	if !n.emitsForMarkers {
+		return false
+	}
+	subscriptions := upstreamSourcesInTask(n)[0]
+	subscriber := g.otherEndOfTopic(subscriptions, sinkNode)[0]
+	return g.runsInStepsOfFeeders(subscriber, detour) && g.runsInStepsOfFeeders(n.joinedWith[0], detour)
+}
+
+// runsInStepsOfFeeders reports whether n gets records only while the task processes one of the
+// sources before the detour.
+func (g *flowGraph) runsInStepsOfFeeders(n, detour *node) bool {
+	feeders := g.sourcesFeeding(detour)
+	return !slices.ContainsFunc(ancestorsInTask(n), func(a *node) bool {
+		return a.emitsByClock() || (a.kind == sourceNode && !slices.Contains(feeders, a))
+	})
+}
+
 // whyCopiesReadAhead returns why a copy could read the update of a record that is still in the
 // detour, or "". A view prevents that if each update happens in the step of its input record.
 func (g *flowGraph) whyCopiesReadAhead(detour *node) string {
@@ -205,12 +239,8 @@ func (g *flowGraph) whyCopiesReadAhead(detour *node) string {
 			return join.joinedWith[0].name + effect
 		}
 	}
-	feeders := g.sourcesFeeding(detour)
-	takesOtherSteps := func(n *node) bool {
-		return n.emitsByClock() || (n.kind == sourceNode && !slices.Contains(feeders, n))
-	}
 	for _, view := range g.viewsReadByCopies(detour) {
-		if slices.ContainsFunc(ancestorsInTask(view.auxiliaryOf), takesOtherSteps) {
+		if !g.runsInStepsOfFeeders(view.auxiliaryOf, detour) {
 			return view.auxiliaryOf.name + effect
 		}
 	}

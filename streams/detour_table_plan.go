@@ -4,10 +4,14 @@ import "slices"
 
 // This file plans the detours of table-table joins; see tableDetour.
 
-// storesBehindDetours returns the stores whose rows the join side n reads as they have left a
-// detour. The writers of those stores may run ahead of n.
+// storesBehindDetours returns the stores whose rows n reads as they have left a detour. The writers
+// of those stores may run ahead of n, which is a join side or a lookup without views.
 func (n *node) storesBehindDetours() (stores []*storeSpec) {
-	for _, side := range ancestorsInTask(n.otherSide) {
+	tables := n.joinedWith
+	if n.otherSide != nil {
+		tables = []*node{n.otherSide}
+	}
+	for _, side := range ancestorsInTask(tables...) {
 		if len(side.sideStores) > 0 && side.parents[0].isDetour() {
 			stores = append(stores, side.sideStores...)
 		}
@@ -38,15 +42,38 @@ func (g *flowGraph) readerAheadOfJoin(side *node) *node {
 		if !slices.ContainsFunc(n.stores, isOfTable) {
 			continue
 		}
-		// A further table join reads the rows that this one has received. A lookup gets views of
-		// both sides, or else keeps the table from running ahead.
-		handlesDetour := n.otherSide != nil || g.isStreamTableJoin(n)
+		// A further table join reads the rows that this one has received.
+		handlesDetour := n.otherSide != nil || g.canLookUpBehindDetour(n, side)
 		readsResults := sharesNode(n.joinedWith, results)
 		if slices.Contains(results, n) || (readsResults && !handlesDetour) {
 			return n
 		}
 	}
 	return nil
+}
+
+// canLookUpBehindDetour reports whether n is a lookup that finds the same rows in a table join if
+// side gets a detour. Without views, it then reads the rows that side has received.
+func (g *flowGraph) canLookUpBehindDetour(n, side *node) bool {
+	if !g.isStreamTableJoin(n) {
+		return false
+	}
+	if n.letsTableRunAhead() {
+		return true
+	}
+	// An update of the table must find its own row, but could enter the detour before that row.
+	isTableOfSide := func(a *node) bool { return a.isTable && slices.Contains(ancestorsInTask(side), a) }
+	hasUpdatesAsInput := slices.ContainsFunc(ancestorsInTask(n), isTableOfSide)
+	needsReplacedRows := slices.ContainsFunc(reachable(g.predecessors, n), (*node).delaysRecords)
+	// The changes of an aggregate do not show that a record was out of order. The aggregation counts
+	// such a record as late only if it feeds a store that is looked up.
+	feedsOtherSide := slices.Contains(g.downstream(side.parents[0]), side.otherSide)
+	return feedsOtherSide && !hasUpdatesAsInput && !needsReplacedRows
+}
+
+// looksUpReceivedRows reports whether n computes its row from those that a join side has received.
+func (n *node) looksUpReceivedRows(side *node) bool {
+	return n.readsDerivedTable && !n.letsTableRunAhead() && slices.Contains(ancestorsInTask(n.joinedWith...), side)
 }
 
 // hasTableWithClock reports whether event time alone can change the table of the join side n.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"reflect"
+	"slices"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
@@ -18,6 +19,8 @@ import (
 //  1. The first such change adds the row that it has replaced.
 //  2. Each change gets the next number of its key.
 //  3. A change that returns replaces the row. If it has the last number, it removes the row instead.
+//
+// A lookup in the join reads that row too, unless it has views or the join has a store.
 //
 // The store is empty whenever the detour is, so an existing application can start with both empty.
 type tableDetour[K, V any] struct {
@@ -87,6 +90,9 @@ func (td *tableDetour[K, V]) addStore() {
 	td.changes = numberedChangeSerde[V]{changeSerde[V]{detourValueSerde(t.b, *t.values, true /* isDeclared */)}}
 	td.store = newAuxiliaryStore(td.name+"-pending", t.out.node)
 	t.b.addStore(td.side, td.store)
+	if slices.ContainsFunc(t.b.nodes, func(n *node) bool { return n.looksUpReceivedRows(td.side) }) {
+		td.store.lookedUpTable = t.out.node
+	}
 }
 
 func (td *tableDetour[K, V]) openRows(task *taskrunner.Task) *entryCache[K, numberedChange[V]] {
@@ -139,6 +145,7 @@ func (td *tableDetour[K, V]) openReceiver(
 		if err != nil {
 			return err
 		}
+		rows.checkUpdateOrder(row, r.Timestamp)
 		if row.present {
 			rows.markDirty(row)
 			row.value.change.New = r.Value.change.New
@@ -161,7 +168,7 @@ func (td *tableDetour[K, V]) supplier() *readerSupplier[K, V] {
 	return &supplier
 }
 
-// openReader returns a reader of the table for which a change is emitted once the join has received it.
+// openReader returns a reader of the table that shows a change once the join has received it.
 func (td *tableDetour[K, V]) openReader(task *taskrunner.Task) tableReader[K, V] {
 	current := td.table.openReader(task)
 	if td.store == nil {
@@ -181,16 +188,41 @@ type receivedRowReader[K, V any] struct {
 }
 
 func (r receivedRowReader[K, V]) get(key K, which rowValue) (Opt[V], moldau.Timestamp, error) {
-	if which == lastEmittedValue {
-		row, err := r.received.find(key)
-		if err != nil {
-			return None[V](), 0, err
-		}
-		if row.present {
-			return row.value.change.New, row.time, nil
-		}
+	row, err := r.received.find(key)
+	if err != nil {
+		return None[V](), 0, err
+	}
+	if !row.present {
+		return r.getFromTable(key, which)
+	}
+	r.checkLookupOrder(row)
+	return row.value.change.New, row.time, nil
+}
+
+// getFromTable reads a key that has no change in the detour. The table's store may still have later
+// updates, such as those that a filter has dropped. As with a view, they do not make a lookup late.
+func (r receivedRowReader[K, V]) getFromTable(key K, which rowValue) (Opt[V], moldau.Timestamp, error) {
+	if order := r.received.order; order != nil {
+		enclosingViewTime := order.late.viewTime
+		defer func() { order.late.viewTime = enclosingViewTime }()
+		order.late.viewTime = Some(*order.highestUpdate)
 	}
 	return r.tableReader.get(key, which)
+}
+
+// checkLookupOrder checks the current lookup, if any, against the changes that the join has received.
+// The table's own store cannot do that, because it is ahead.
+func (r receivedRowReader[K, V]) checkLookupOrder(row *cacheEntry[K, numberedChange[V]]) {
+	order := r.received.order
+	if order == nil || !order.late.isLookingUp() {
+		return
+	}
+	order.recordLookup(&row.lookedUpAt, order.late.lookup.time)
+	if row.value.change.New.ok {
+		order.checkLookup(row.time)
+	} else { // the table may have forgotten when it deleted the row
+		order.checkLookup(*order.highestUpdate)
+	}
 }
 
 // replacedTimeKey is the key under which a task holds the taskReplacedTime of a store.

@@ -224,7 +224,7 @@ func (n *node) orderedStores() []*storeSpec {
 		return nil
 	case n.letsTableRunAhead():
 		return n.viewStores
-	case n.otherSide != nil:
+	case n.otherSide != nil || n.readsDerivedTable:
 		delayed := n.storesBehindDetours()
 		return slices.DeleteFunc(slices.Clone(n.stores), func(s *storeSpec) bool { return slices.Contains(delayed, s) })
 	}

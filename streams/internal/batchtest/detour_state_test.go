@@ -54,6 +54,13 @@ func tablesBehindState() map[string]func(loopInput, *generatedStream) generatedT
 			latest := generatedTable{Table: s.ToTable(), updates: sortByTime(s.want)}
 			return in.foreignKeyHistory(latest, in.sumsByNewKey(s))
 		},
+		"foreign key of itself": func(in loopInput, s *generatedStream) generatedTable {
+			latest := generatedTable{Table: s.ToTable(), updates: sortByTime(s.want)}
+			return in.foreignKeyHistory(latest, latest)
+		},
+		"table joined with its groups": func(in loopInput, s *generatedStream) generatedTable {
+			return in.joinWithGroups(generatedTable{Table: s.ToTable(), updates: sortByTime(s.want)})
+		},
 		"sums of lookups": func(in loopInput, s *generatedStream) generatedTable {
 			rows := filterStream(s, func(v int64) bool { return timeOf(v)%4 == 0 })
 			others := filterStream(s, func(v int64) bool { return timeOf(v)%4 != 0 })
@@ -140,6 +147,15 @@ func positionsByForeignKey(s valueStream) valueTable {
 	})
 }
 
+// positionsBySelfJoin is like positionsByForeignKey for a table whose rows refer to themselves.
+func positionsBySelfJoin(s valueStream) valueTable {
+	t := s.ToTable()
+	itself := func(key string, _ int64) (string, bool) { return key, true }
+	return streams.JoinForeignKey(t, t, itself, func(left, right int64) int64 {
+		return max(positionOf(left), positionOf(right))
+	})
+}
+
 // positionsFromView is like latestPositions for the rows that the copies find in a table of s.
 func positionsFromView(s valueStream) valueTable {
 	return streams.JoinTable(byPayee(s), s.ToTable(), func(_, row int64) int64 { return positionOf(row) }).ToTable()
@@ -176,7 +192,11 @@ func copiesThroughState() map[string]func(valueStream) valueStream {
 // State must not let a record find its own update, whatever the timestamps are.
 func TestRecordPrecedesCopiesFromState(t *testing.T) {
 	t.Parallel()
-	tables := map[string]func(valueStream) valueTable{"foreign key": positionsByForeignKey, "view": positionsFromView}
+	tables := map[string]func(valueStream) valueTable{
+		"foreign key": positionsByForeignKey,
+		"self-join":   positionsBySelfJoin,
+		"view":        positionsFromView,
+	}
 	for name, path := range copiesThroughState() {
 		tables[name] = func(s valueStream) valueTable { return latestPositions(path(s)) }
 	}
@@ -219,14 +239,20 @@ func TestRecordPrecedesCopiesFromState(t *testing.T) {
 // A view that hides updates for a detour must not make a foreign-key join keep an old result.
 func TestForeignKeyJoinWithDetourConverges(t *testing.T) {
 	t.Parallel()
-	for seed := range max(4, *loopSeeds/3) {
+	seeds := max(4, *loopSeeds/3)
+	for seed := range 2 * seeds {
 		in := newLoopInput(seed, 0)
 		s := in.stream()
 		in.addDisorderedInput(120)
 		for _, e := range in.input {
 			s.want = append(s.want, e.event)
 		}
-		joined := in.joinForeignKey(generatedTable{Table: s.ToTable(), updates: s.want}, in.sumsByNewKey(s))
+		left := generatedTable{Table: s.ToTable(), updates: s.want}
+		right := left
+		if seed < seeds {
+			right = in.sumsByNewKey(s)
+		}
+		joined := in.joinForeignKey(left, right)
 		lookUp(s, joined)
 		r, plan := in.start(t, derive(joined.ToStream(), lastByKey(joined.updates), "rows"))
 		r.outputs[0].table = true

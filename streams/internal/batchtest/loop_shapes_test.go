@@ -250,9 +250,12 @@ func turningShapes() map[string]turningShape {
 			},
 			cause: "in timestamp order with an input that they result from",
 		},
-		"own table and its groups": {
-			build: func(s, _ valueStream) valueStream { return enrich(s, joinOwnGroups(s.ToTable())) },
-			cause: "enrich needs the records of",
+		"updates of a table look up its join with its groups": {
+			build: func(s, _ valueStream) valueStream {
+				t := s.ToTable()
+				return enrich(t.ToStream(), joinOwnGroups(t))
+			},
+			cause: "enrich needs a table to agree with its join",
 		},
 		"updates of an expiring table look it up": {
 			build: func(s, _ valueStream) valueStream {
@@ -286,10 +289,10 @@ func turningShapes() map[string]turningShape {
 			build: func(s, _ valueStream) valueStream { return enrichByExpiringGroups(s.ToTable(ttl).ToStream()) },
 			cause: "cannot wait for it",
 		},
-		"own table joined with itself by a foreign key": {
+		"own table joined with itself by two foreign keys": {
 			build: func(s, _ valueStream) valueStream {
 				t := s.ToTable()
-				return enrich(s, joinByPayee(t, t))
+				return enrich(s, joinByPayee(joinByPayee(t, t), t))
 			},
 			cause: "lets later records run ahead",
 		},
@@ -332,6 +335,11 @@ func TestLoggedRemediesEndTurns(t *testing.T) {
 			enrich(s.Repartition(), streams.JoinForeignKey(s.Repartition().ToTable(), sumsByPayee(s), payee, pair))
 		},
 		"own groups": func(s valueStream) { enrich(s.Repartition(), joinOwnGroups(s.ToTable())) },
+		"updates and a copy": func(s valueStream) {
+			t := s.ToTable()
+			joined := streams.JoinTables(t.ToStream().ToTable(), groupSizes(t), pair)
+			enrich(t.ToStream(), joined)
+		},
 		"suppressed table": func(s valueStream) {
 			t := s.ToTable().Suppress(time.Millisecond)
 			inProcessor(streams.JoinTables(t.ToStream().ToTable(), groupSizes(t), pair).ToStream(), "alert")

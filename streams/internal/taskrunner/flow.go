@@ -75,7 +75,8 @@ type Flow struct {
 	// original in the detour, or a stream could find its own update in a table.
 	Copies []*Flow
 	// Views is set for a detour. It names the stores of the views through which the Copies read
-	// tables that the Feeders update. The markers of those views are among the Copies.
+	// tables that the Feeders update. The markers of those views are among the Copies. It also names
+	// the views from which a foreign-key join responds with copies, and whose markers lead to those.
 	Views []string
 	// CopyOf has the detours for which this repartition topic is one of the Copies, or leads to one.
 	CopyOf []*Flow
