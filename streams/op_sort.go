@@ -73,7 +73,11 @@ func (b *Builder) checkSorts() {
 		for _, join := range filterNodes(g.nodes, g.isStreamTableJoin) {
 			delaysTable := sharesNode(sorted, g.tablesLookedUpBy(join))
 			delaysStream := slices.Contains(sorted, join)
+			needsCommonOrder := delaysTable && delaysStream && !join.buffersRecords
 			switch {
+			case needsCommonOrder && g.hasTopicBetween(sort, join):
+				b.addError("%s would find wrong rows, because each task of %s releases its records at its own "+
+					"pace, and some are then repartitioned: use Builder.SortInputs instead", join.name, sort.name)
 			case delaysTable == delaysStream:
 			case delaysTable && !join.buffersRecords:
 				b.addError("%s would miss the rows that %s still holds: make its table Versioned, and give the "+
@@ -84,6 +88,15 @@ func (b *Builder) checkSorts() {
 			}
 		}
 	}
+}
+
+// hasTopicBetween reports whether the records of sort pass an internal topic, and no further sort, on
+// their way to join or to its table.
+func (g *flowGraph) hasTopicBetween(sort, join *node) bool {
+	sorted := reachable(g.successorsUnlessSorted, sort.children...)
+	topics := filterNodes(sorted, func(n *node) bool { return n.hasInternalTopic })
+	interleaved := reachable(g.successorsUnlessSorted, topics...)
+	return slices.Contains(interleaved, join) || sharesNode(interleaved, g.tablesLookedUpBy(join))
 }
 
 // whereOrderIsLost returns a merge or an internal topic between sort and an operator that needs its order, or

@@ -281,7 +281,9 @@ func turningShapes() map[string]turningShape {
 		"sorted before the branches": {
 			build: func(s, _ valueStream) valueStream {
 				sorted := s.SortByTime()
-				return enrich(sorted, byPayee(sorted).GroupByKey().Count())
+				sent := sorted.GroupByKey().Count().ToStream()
+				received := byPayee(sorted).GroupByKey().Count().ToStream()
+				return sent.Merge(received).ToTable().ToStream()
 			},
 			cause: "sort behind the loop",
 		},

@@ -102,6 +102,15 @@ func TestBuildRejectsASortWhoseOrderIsLost(t *testing.T) {
 		"is lost at": func(sorted, _ textStream) {
 			byValue(sorted.DeduplicateByKey(time.Second)).Count(streams.TimeToLive(time.Hour))
 		},
+		"find wrong rows": func(sorted, _ textStream) {
+			counts := byValue(sorted).Count()
+			streams.JoinTable(sorted, counts, func(value string, _ int64) string { return value })
+		},
+		"use Builder.SortInputs": func(sorted, _ textStream) {
+			table := sorted.ToTable()
+			joined := streams.JoinTable(sorted, table, keepRow)
+			streams.JoinTable(joined.Repartition(), table, keepRow)
+		},
 		"find later rows":     func(sorted, other textStream) { streams.JoinTable(sorted, other.ToTable(), keepRow) },
 		"would miss the rows": func(sorted, other textStream) { streams.JoinTable(other, sorted.ToTable(), keepRow) },
 	} {
@@ -171,7 +180,8 @@ func TestBuildAcceptsASortWhoseOrderIsKeptOrNotNeeded(t *testing.T) {
 	sorted := textSource(b, "in").SortByTime()
 	sorted.Filter(func(_, word string) bool { return word == "a" }).Merge(sorted).ToTable()
 	byValue(sorted).Count()
-	sorted.Repartition().SortByTime().ToTable()
+	sortedAgain := sorted.Repartition().SortByTime()
+	streams.JoinTable(sortedAgain, sortedAgain.ToTable(), keepRow)
 	build(t, b)
 }
 
