@@ -103,14 +103,36 @@ func (t *tagger) rewriteStruct(n *node, v reflect.Value) (_ reflect.Value, isCha
 		if !exists {
 			continue
 		}
-		if value, isChanged := t.rewrite(n.children[i], f.valueIn(v)); isChanged {
-			changed[name] = value
+		value := f.valueIn(v)
+		tagged, isChanged := t.rewrite(n.children[i], value)
+		if !isChanged {
+			continue
+		}
+		mayOmit := f.hasOption("omitzero") && (n.Fields[i].HasDefault || n.children[i].isOptional())
+		if !mayOmit || !reportsZero(value) {
+			changed[name] = tagged
 		}
 	}
 	if len(changed) == 0 {
 		return v, false
 	}
 	return copyStruct(n, v, fields, changed), true
+}
+
+// isOptional reports whether n is a union of null and one other type.
+func (n *node) isOptional() bool {
+	_, hasNull := n.indexes["null"]
+	return n.Type == "union" && hasNull && len(n.children) == 2
+}
+
+// reportsZero calls the IsZero method of v, which a tagged copy would lack.
+func reportsZero(v reflect.Value) bool {
+	type zeroer interface{ IsZero() bool }
+	z, ok := v.Interface().(zeroer)
+	if !ok {
+		z, ok = addressable(v).Addr().Interface().(zeroer)
+	}
+	return ok && z.IsZero()
 }
 
 // copyStruct returns a struct and not a map, so that options such as omitzero keep their effect.
@@ -128,9 +150,6 @@ func copyStruct(n *node, v reflect.Value, fields structFields, changed map[strin
 		if replacement, isChanged := changed[name]; isChanged {
 			value = replacement
 			goType = reflect.TypeFor[any]()
-		}
-		if !value.CanInterface() { // the encoder reports the missing field
-			continue
 		}
 		values = append(values, value)
 		layout = append(layout, reflect.StructField{
@@ -183,7 +202,7 @@ func (s structFields) add(t reflect.Type, path []int, outer []reflect.Type) {
 		}
 		isStruct := target.Kind() == reflect.Struct
 		isVisible := f.IsExported() || (f.Anonymous && isStruct)
-		isInlined := slices.Contains(strings.Split(options, ","), "inline")
+		isInlined := field.hasOption("inline")
 		if f.Anonymous {
 			isInlined = !field.isNamed
 		}
@@ -199,6 +218,10 @@ func (s structFields) add(t reflect.Type, path []int, outer []reflect.Type) {
 	}
 }
 
+func (f structField) hasOption(option string) bool {
+	return slices.Contains(strings.Split(f.options, ","), option)
+}
+
 func (f structField) hides(other structField) bool {
 	if f.isNamed != other.isNamed {
 		return f.isNamed
@@ -211,7 +234,22 @@ func (f structField) valueIn(v reflect.Value) reflect.Value {
 	if err != nil { // an inlined pointer is nil
 		return reflect.Zero(f.goType)
 	}
-	return value
+	if value.CanInterface() {
+		return value
+	}
+	// Reflection hands out an embedded struct of an unexported type only through its address.
+	address := addressable(v).FieldByIndex(f.path).Addr().UnsafePointer()
+	return reflect.NewAt(f.goType, address).Elem()
+}
+
+// addressable returns v if it has an address, and otherwise a copy.
+func addressable(v reflect.Value) reflect.Value {
+	if v.CanAddr() {
+		return v
+	}
+	copied := reflect.New(v.Type()).Elem()
+	copied.Set(v)
+	return copied
 }
 
 // indirect follows pointers and interfaces. The result is invalid if one of them is nil.
@@ -224,12 +262,8 @@ func indirect(v reflect.Value) (_ reflect.Value, isInInterface bool) {
 }
 
 // interfaceOf returns a pointer to v if possible, because a marshaler may have a pointer receiver.
-// It returns nil for an embedded struct of an unexported type, which reflection cannot hand out.
 func interfaceOf(v reflect.Value) any {
-	switch {
-	case !v.CanInterface():
-		return nil
-	case v.CanAddr():
+	if v.CanAddr() {
 		return v.Addr().Interface()
 	}
 	return v.Interface()

@@ -103,6 +103,34 @@ func TestTaggingKeepsTheOtherFields(t *testing.T) {
 	checkWrites(t, schema, v, "\x06\x00\x04"+nullEntry)
 }
 
+// alwaysZero is omitted by omitzero, whatever it contains.
+type alwaysZero map[string]any
+
+func (alwaysZero) IsZero() bool { return true }
+
+func TestTaggingRespectsIsZero(t *testing.T) {
+	type row struct {
+		F alwaysZero `avro:"f,omitzero"`
+	}
+	v := row{alwaysZero{"null": nil}}
+	checkWrites[any](t, field(optional(mapOf(optionalInt))), v, "\x00")
+	// This field has no default and is not optional, so it cannot be omitted.
+	checkWrites[any](t, field(`["null",`+mapOf(optionalInt)+`,"int"]`), v, nullEntry)
+}
+
+func TestTaggingWithAnUnexportedEmbeddedRecord(t *testing.T) {
+	type row struct {
+		holder[any] `avro:"e"`
+		M           any
+	}
+	counts := optional(mapOf(optionalInt))
+	schema := `{"type":"record","name":"Outer","fields":[{"name":"e","type":[` + mapOf(`"int"`) + `,` +
+		field(counts) + `]},{"name":"M","type":` + counts + `}]}`
+	entry := map[string]any{"null": nil}
+	checkWrites[any](t, schema, row{M: entry}, "\x02\x00"+nullEntry)
+	checkWrites[any](t, schema, &row{holder: holder[any]{entry}}, "\x02"+nullEntry+"\x00")
+}
+
 func TestDefaultDoesNotNameABranch(t *testing.T) {
 	schema := field(`[` + mapOf(`"int"`) + `,"int"],"default":{"int":1}`)
 	const want = "\x00\x02\x06int\x02\x00"
