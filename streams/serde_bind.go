@@ -47,6 +47,6 @@ func topicContext(topic string, internal, key bool, headers *[]Header) serde.Con
 // dependsOnTopic reports whether the encoding of s depends on its context.
 func dependsOnTopic[T any](s serde.Serde[T]) bool {
 	_, isBinder := s.(serde.Binder[T])
-	_, isJSON := s.(typeChecker) // it uses its context only to reject values
+	_, isJSON := s.(typeChecker) // any value that it reads from an input has one encoding
 	return isBinder && !isJSON
 }

@@ -21,7 +21,7 @@ import (
 // lose data. Use *big.Int, for example, and not big.Int.
 //
 // JSON cannot hold a string that is not valid UTF-8. In an output topic, its invalid bytes become
-// U+FFFD. With any [Usage] but External, such as in a store, Append fails instead.
+// U+FFFD. With any [Usage] but External, such as in a store, they are escaped and restored.
 func JSON[T any]() Serde[T] { return jsonSerde[T]{} }
 
 type jsonSerde[T any] struct{}
@@ -41,7 +41,7 @@ func (jsonSerde[T]) Decode(b []byte) (v T, err error) {
 	return v, err
 }
 
-// Bind implements Binder. The context decides which values are accepted, but not how they are encoded.
+// Bind implements Binder. The context matters only for strings that are not valid UTF-8.
 func (s jsonSerde[T]) Bind(c Context) Serde[T] {
 	if c.Usage == External {
 		return s

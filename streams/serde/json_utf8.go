@@ -2,15 +2,25 @@ package serde
 
 import (
 	"bytes"
+	"encoding/hex"
 	"fmt"
-	"reflect"
+	"slices"
+	"strings"
 	"unicode/utf8"
 )
 
-// internalJSONSerde is JSON for bytes that the application itself reads or compares. It fails where
-// encoding/json replaces invalid UTF-8 with U+FFFD, because distinct keys would become equal and
-// stored values would change at a restart.
+// internalJSONSerde is JSON for bytes that the application itself reads or compares. encoding/json
+// replaces invalid UTF-8 with U+FFFD, so distinct keys would become equal and stored values would
+// change at a restart. This serde escapes the strings of such a value, and encodes any other value
+// as usual. See docs/adr/0100.
 type internalJSONSerde[T any] struct{ jsonSerde[T] }
+
+const (
+	replacementCharacter = "\ufffd"
+	// escapedSuffix follows a value whose strings are escaped. It is white space, which JSON allows
+	// there and encoding/json never writes.
+	escapedSuffix = "\t \r\t"
+)
 
 func (s internalJSONSerde[T]) Append(dst []byte, v T) ([]byte, error) {
 	b, err := s.jsonSerde.Append(dst, v)
@@ -18,70 +28,79 @@ func (s internalJSONSerde[T]) Append(dst []byte, v T) ([]byte, error) {
 		return b, err
 	}
 	text := b[len(dst):]
-	hasReplacement := bytes.Contains(text, []byte(`\ufffd`)) || bytes.Contains(text, []byte("\ufffd"))
+	hasReplacement := bytes.Contains(text, []byte(`\ufffd`)) || bytes.Contains(text, []byte(replacementCharacter))
 	if !hasReplacement {
 		return b, nil
 	}
-	invalid := findInvalidStrings(v)
-	if len(invalid) == 0 { // v itself contains U+FFFD
+	affected := findEscapableStrings(v)
+	invalid := slices.IndexFunc(affected, func(s string) bool { return !utf8.ValidString(s) })
+	// v itself may contain U+FFFD, and a marshaler may keep invalid bytes, for example in hexadecimal.
+	if invalid < 0 || s.restores(text, affected) {
 		return b, nil
 	}
-	// A marshaler may keep such a string, for example in hexadecimal.
+	b, err = s.jsonSerde.Append(dst, mapStrings(v, escapeString))
+	b = append(b, escapedSuffix...)
+	if err == nil && s.restores(b[len(dst):], affected) {
+		return b, nil
+	}
+	return dst, fmt.Errorf("JSON does not restore a %T with the string %.40q, which is not valid UTF-8: make its "+
+		"marshalers restore any string, or tag the fields that they omit `json:\"-\"`", v, affected[invalid])
+}
+
+func (s internalJSONSerde[T]) Decode(b []byte) (T, error) {
+	v, err := s.jsonSerde.Decode(b)
+	if err != nil || !bytes.HasSuffix(b, []byte(escapedSuffix)) {
+		return v, err
+	}
+	return mapStrings(v, unescapeString), nil
+}
+
+// restores reports whether text decodes to a value with the given result of findEscapableStrings.
+func (s internalJSONSerde[T]) restores(text []byte, affected []string) bool {
 	decoded, err := s.Decode(text)
-	if err == nil && len(findInvalidStrings(decoded)) >= len(invalid) {
-		return b, nil
+	return err == nil && slices.Equal(findEscapableStrings(decoded), affected)
+}
+
+// findEscapableStrings returns the strings in v that escapeString changes, in sorted order.
+func findEscapableStrings(v any) (found []string) {
+	mapStrings(v, func(s string) string {
+		if strings.ContainsRune(s, utf8.RuneError) { // also matches an invalid byte
+			found = append(found, s)
+		}
+		return s
+	})
+	slices.Sort(found)
+	return found
+}
+
+// escapeString writes each invalid byte, and each byte of U+FFFD, as U+FFFD and two hexadecimal digits.
+func escapeString(s string) string {
+	var escaped []byte
+	for {
+		i := strings.IndexRune(s, utf8.RuneError)
+		if i < 0 {
+			return string(escaped) + s
+		}
+		escaped = fmt.Appendf(escaped, "%s%s%02x", s[:i], replacementCharacter, s[i])
+		s = s[i+1:]
 	}
-	return dst, fmt.Errorf("JSON would change the string %.40q in a %T, because it is not valid UTF-8: use []byte, "+
-		"strings.ToValidUTF8 or another serde", invalid[0], v)
 }
 
-// findInvalidStrings returns the strings in v that JSON may encode and that are not valid UTF-8.
-func findInvalidStrings(v any) []string {
-	s := stringSearch{isOnPath: make(map[reference]bool)}
-	s.visit(reflect.ValueOf(v))
-	return s.invalid
-}
-
-type stringSearch struct {
-	invalid  []string
-	isOnPath map[reference]bool // ends a cycle, which a type with a marshaler may have
-}
-
-// reference identifies the target of a pointer, map or slice.
-type reference struct {
-	t       reflect.Type
-	address uintptr
-}
-
-func (s *stringSearch) visit(v reflect.Value) {
-	switch v.Kind() {
-	case reflect.Pointer, reflect.Map, reflect.Slice:
-		target := reference{v.Type(), v.Pointer()}
-		if s.isOnPath[target] {
-			return
+// unescapeString reverses escapeString.
+func unescapeString(s string) string {
+	const digits = 2
+	var unescaped []byte
+	for rest := s; ; {
+		before, after, _ := strings.Cut(rest, replacementCharacter)
+		if len(after) < digits {
+			return string(unescaped) + rest
 		}
-		s.isOnPath[target] = true
-		defer delete(s.isOnPath, target)
-	}
-	switch v.Kind() {
-	case reflect.String:
-		if !utf8.ValidString(v.String()) {
-			s.invalid = append(s.invalid, v.String())
+		b, err := hex.DecodeString(after[:digits])
+		if err != nil { // a marshaler has produced s, so it was not escaped
+			return s
 		}
-	case reflect.Pointer, reflect.Interface:
-		s.visit(v.Elem())
-	case reflect.Map, reflect.Slice, reflect.Array:
-		for key, element := range v.Seq2() {
-			s.visit(key)
-			s.visit(element)
-		}
-	case reflect.Struct:
-		encodesItself := hasMarshaler(reflect.PointerTo(v.Type()))
-		for f, value := range v.Fields() {
-			isVisible := f.IsExported() || f.Anonymous || encodesItself
-			if isVisible && f.Tag.Get("json") != "-" {
-				s.visit(value)
-			}
-		}
+		unescaped = append(unescaped, before...)
+		unescaped = append(unescaped, b...)
+		rest = after[digits:]
 	}
 }

@@ -1,9 +1,13 @@
 package serde
 
 import (
+	"bytes"
 	"encoding/hex"
 	"encoding/json"
+	"reflect"
+	"strings"
 	"testing"
+	"time"
 )
 
 // binaryID is a string whose marshaler keeps any bytes.
@@ -21,6 +25,12 @@ type wrappedText struct{ text string }
 
 func (w wrappedText) MarshalJSON() ([]byte, error) { return json.Marshal(w.text) }
 
+func (w *wrappedText) UnmarshalJSON(b []byte) error { return json.Unmarshal(b, &w.text) }
+
+type upperText string
+
+func (u upperText) MarshalText() ([]byte, error) { return []byte(strings.ToUpper(string(u))), nil }
+
 func TestJSONWithInvalidUTF8(t *testing.T) {
 	t.Parallel()
 	type row struct {
@@ -33,13 +43,15 @@ func TestJSONWithInvalidUTF8(t *testing.T) {
 	cyclic.parent = cyclic
 	for name, c := range map[string]struct {
 		row        row
+		isEscaped  bool
 		isRejected bool
 	}{
-		"string":        {row: row{Content: "a\xff"}, isRejected: true},
-		"item":          {row: row{Content: []*string{nil, new("\xc3")}}, isRejected: true},
-		"map key":       {row: row{Content: map[string]int{"\xff": 1}}, isRejected: true},
-		"marshaler":     {row: row{Content: wrappedText{"\xff"}}, isRejected: true},
-		"beside an ID":  {row: row{Content: "\xff", ID: "\xff"}, isRejected: true},
+		"string":        {row: row{Content: "a\xff"}, isEscaped: true},
+		"item":          {row: row{Content: []*string{nil, new("\xc3")}}, isEscaped: true},
+		"map key":       {row: row{Content: map[string]int{"\xff": 1}}, isEscaped: true},
+		"marshaler":     {row: row{Content: wrappedText{"\xff"}}, isEscaped: true},
+		"lossy":         {row: row{Content: upperText("a\xff")}, isRejected: true},
+		"beside an ID":  {row: row{Content: "\xff", ID: "\xff"}, isEscaped: true},
 		"valid":         {row: row{Content: "\ufffd \\ufffd"}},
 		"raw":           {row: row{Content: json.RawMessage(`"\ufffd"`)}},
 		"restored":      {row: row{Content: "\ufffd", ID: "\xff"}},
@@ -47,11 +59,65 @@ func TestJSONWithInvalidUTF8(t *testing.T) {
 		"omitted cycle": {row: *cyclic},
 	} {
 		for _, usage := range []Usage{External, Repartition, Store, Transient} {
-			_, err := Bind(JSON[row](), Context{Usage: usage}).Append(nil, c.row)
+			got, err := Bind(JSON[row](), Context{Usage: usage}).Append(nil, c.row)
 			wantsError := c.isRejected && usage != External
 			if wantsError != (err != nil) {
 				t.Errorf("%s, usage %d: Append returned %v", name, usage, err)
 			}
+			plain, _ := JSON[row]().Append(nil, c.row)
+			wantsPlain := !c.isEscaped || usage == External
+			if err == nil && wantsPlain != bytes.Equal(got, plain) {
+				t.Errorf("%s, usage %d: Append wrote %q", name, usage, got)
+			}
 		}
 	}
+}
+
+func TestEscapedJSONFormat(t *testing.T) {
+	t.Parallel()
+	const want = "\"a\ufffdff\ufffdef\ufffdbf\ufffdbd\"\t \r\t"
+	got, err := Bind(JSON[string](), Context{Usage: Store}).Append(nil, "a\xff\ufffd")
+	if err != nil || string(got) != want {
+		t.Errorf("Append returned %q, %v, want %q", got, err, want)
+	}
+}
+
+func FuzzInternalJSONKeepsStrings(f *testing.F) {
+	type embedded struct{ Pair [2]string }
+	type row struct {
+		embedded
+		Items   []*string
+		Members map[string]any
+		Wrapped wrappedText
+		ID      binaryID
+		Time    time.Time
+	}
+	newRow := func(a, b string) row {
+		return row{
+			embedded: embedded{[2]string{a, b}},
+			Items:    []*string{&a, nil},
+			Members:  map[string]any{a: b, b: []any{a, nil}},
+			Wrapped:  wrappedText{a},
+			ID:       binaryID(b),
+		}
+	}
+	f.Add("\xff", "\xfe")
+	f.Add("\xff", "\ufffdff")
+	f.Add("\ufffd", "\ufffdff")
+	f.Add("é\xef\xbf", `{"ID":"efbfbd"}`+escapedSuffix)
+	s := Bind(JSON[row](), Context{Usage: Store})
+	f.Fuzz(func(t *testing.T, a, b string) {
+		_, _ = s.Decode([]byte(b)) // must not panic
+		v := newRow(a, b)
+		encoded, err := s.Append([]byte("x"), v)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !reflect.DeepEqual(v, newRow(a, b)) {
+			t.Errorf("Append changed its argument to %#v", v)
+		}
+		if got, err := s.Decode(encoded[1:]); err != nil || !reflect.DeepEqual(got, v) {
+			t.Errorf("decoded %#v, %v, want %#v", got, err, v)
+		}
+	})
 }

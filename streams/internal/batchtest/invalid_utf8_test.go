@@ -1,10 +1,13 @@
 package batchtest
 
 import (
-	"fmt"
+	"context"
 	"log/slog"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -13,41 +16,128 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// The test driver is stricter than an application, so this test needs a broker.
-func TestInternalJSONRejectsInvalidUTF8(t *testing.T) {
+// The application restores its state between two records that differ only in invalid bytes.
+func TestInternalJSONKeepsInvalidUTF8(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("runs applications against a broker")
 	}
 	type stream = streams.Stream[string, string]
 	text := serde.JSON[string]()
-	c := moldautest.Start(t, moldautest.Topics(1, "in", "out"))
-	c.Produce(t, &kgo.Record{Topic: "in", Key: []byte("\xff"), Value: []byte("\xfe")})
-	for name, add := range map[string]func(stream){
-		"top": func(s stream) {
-			streams.TopN(s.ToTable(), 1, func(_, _ string) (string, int) { return "all", 0 })
+	concat := func(a, b string) string { return a + b }
+	valueOf := func(_, v string) string { return v }
+	keepLeft := func(v string, _ streams.Opt[string]) string { return v }
+	unchanged := []string{"\xfe", "\xff"}
+	for name, test := range map[string]struct {
+		add  func(*streams.Builder, stream) stream
+		want []string
+	}{
+		"top": {
+			add: func(_ *streams.Builder, s stream) stream {
+				top := streams.TopN(s.ToTable(), 1, func(_, _ string) (string, int) { return "all", 0 })
+				return streams.MapValues(top.ToStream(), func(rows []streams.KeyValue[string, string]) string {
+					return rows[0].Value
+				})
+			},
+			want: unchanged,
 		},
-		"store-key":   func(s stream) { s.WithKeySerde(text).GroupByKey().Count() },
-		"store-value": func(s stream) { s.WithValueSerde(text).ToTable(streams.Materialized("rows")) },
-		"repartition": func(s stream) { s.WithValueSerde(text).Repartition().To("out") },
-		"output":      func(s stream) { s.WithValueSerde(text).To("out") },
+		"key": {
+			add: func(_ *streams.Builder, s stream) stream {
+				return streams.GroupBy(s, valueOf).WithKeySerde(text).Reduce(concat).ToStream()
+			},
+			want: unchanged,
+		},
+		"value": {
+			add: func(_ *streams.Builder, s stream) stream {
+				return s.WithValueSerde(text).Repartition().GroupByKey().Reduce(concat).ToStream()
+			},
+			want: []string{"\xfe", "\xfe\xff"},
+		},
+		"regroup": {
+			add: func(_ *streams.Builder, s stream) stream {
+				rows := s.WithValueSerde(text).ToTable()
+				grouped := streams.GroupTable(rows, func(k, v string) (string, string) { return k, v })
+				return grouped.WithKeySerde(text).WithValueSerde(text).Reduce(concat, strings.TrimPrefix).ToStream()
+			},
+			want: unchanged,
+		},
+		"suppress": {
+			add: func(_ *streams.Builder, s stream) stream {
+				return streams.SelectKey(s, valueOf).Repartition().WithKeySerde(text).ToTable().Suppress(0).ToStream()
+			},
+			want: unchanged,
+		},
+		"foreign-key": {
+			add: func(b *streams.Builder, s stream) stream {
+				left := s.WithValueSerde(text).ToTable()
+				right := streams.TableSource(b, "table", text, text)
+				foreignKey := func(_, v string) (string, bool) { return v, true }
+				return streams.LeftJoinForeignKey(left, right, foreignKey, keepLeft).ToStream()
+			},
+			want: unchanged,
+		},
+		"lookup": {
+			add: func(b *streams.Builder, s stream) stream {
+				s = streams.SelectKey(s, valueOf).WithKeySerde(text)
+				return streams.LeftJoinTable(s, streams.TableSource(b, "table", text, text), keepLeft)
+			},
+			want: unchanged,
+		},
+		"global": {
+			add: func(b *streams.Builder, s stream) stream {
+				return streams.LeftJoinGlobal(s, streams.GlobalTableSource(b, "table", text, text), valueOf, keepLeft)
+			},
+			want: unchanged,
+		},
+		"deduplicate": {
+			add: func(_ *streams.Builder, s stream) stream {
+				return streams.SelectKey(s, valueOf).WithKeySerde(text).DeduplicateByKey(time.Hour)
+			},
+			want: unchanged,
+		},
+		"async": {
+			add: func(_ *streams.Builder, s stream) stream {
+				call := func(_ context.Context, _, v string) (string, error) { return v, nil }
+				return streams.AsyncMapValues(s.WithKeySerde(text), 2, call)
+			},
+			want: unchanged,
+		},
 	} {
-		b := streams.NewBuilder().UseJSON()
-		add(streams.Source(b, "in", serde.String, serde.String))
-		app, err := streams.New(build(t, b), streams.Config{
-			ApplicationID: name,
-			Brokers:       c.Addrs(),
-			Logger:        slog.New(slog.DiscardHandler),
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := moldautest.Start(t, moldautest.Topics(3, "in", "table", "out"))
+			var mu sync.Mutex
+			var got []string
+			for _, value := range unchanged {
+				c.Produce(t, &kgo.Record{Topic: "in", Key: []byte("\xfd"), Value: []byte(value)})
+				b := streams.NewBuilder().UseJSON()
+				results := test.add(b, streams.Source(b, "in", serde.String, serde.String))
+				results.WithValueSerde(text).To("out")
+				results.ForEach(func(_, v string) {
+					mu.Lock()
+					defer mu.Unlock()
+					got = append(got, v)
+				})
+				app, err := streams.New(build(t, b), streams.Config{
+					ApplicationID: name,
+					Brokers:       c.Addrs(),
+					Logger:        slog.New(slog.DiscardHandler),
+					OnFailure:     func(streams.Failure) streams.FailureAction { return streams.Continue() },
+				})
+				if err != nil {
+					t.Fatal(err)
+				}
+				if err := app.RunToEnd(t.Context()); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if !slices.Equal(got, test.want) {
+				t.Fatalf("the results are %q, want %q", got, test.want)
+			}
+			want, _ := text.Append(nil, "\xfe")
+			if output := c.Consume(t, "out", 1)[0].Value; string(output) != string(want) {
+				t.Errorf("the output is %q, want %q", output, want)
+			}
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		want := "not valid UTF-8"
-		if name == "output" {
-			want = "<nil>"
-		}
-		if err := app.CatchUp(t.Context()); !strings.Contains(fmt.Sprint(err), want) {
-			t.Errorf("%s: CatchUp returned %v, want %s", name, err, want)
-		}
 	}
 }

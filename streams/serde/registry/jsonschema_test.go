@@ -48,9 +48,13 @@ func TestJSONSchemaWithInvalidUTF8(t *testing.T) {
 	_, client := start(t)
 	s := must(jsonschema.Serde[string](client, `{"type":"string"}`))
 	for _, usage := range []serde.Usage{serde.External, serde.Repartition, serde.Store, serde.Transient} {
-		_, err := serde.Bind(s, serde.Context{Topic: "t", Usage: usage}).Append(nil, "\xff")
-		if (err == nil) != (usage == serde.External) {
-			t.Errorf("usage %d: Append returned %v", usage, err)
+		want := "\xff"
+		if usage == serde.External {
+			want = "\ufffd"
+		}
+		bound := serde.Bind(s, serde.Context{Topic: "t", Usage: usage})
+		if got := must(bound.Decode(must(bound.Append(nil, "\xff")))); got != want {
+			t.Errorf("usage %d: decoded %q, want %q", usage, got, want)
 		}
 	}
 }

@@ -35,7 +35,7 @@ func Unvalidated[T any](c *registry.Client, schema string, opts ...registry.Opti
 func newSerde[T any](c *registry.Client, schema string, validate bool, opts []registry.Option) (serde.Serde[T], error) {
 	return registry.NewSerde(c, registry.Schema{Text: schema}, func(s registry.Schema) (registry.Format[T], error) {
 		own, err := compile(s)
-		internal := serde.Bind(serde.JSON[T](), serde.Context{Usage: serde.Store}) // rejects invalid UTF-8
+		internal := serde.Bind(serde.JSON[T](), serde.Context{Usage: serde.Store}) // keeps invalid UTF-8
 		return format[T]{internal, own, validate}, err
 	}, opts...)
 }
@@ -99,14 +99,18 @@ func (f format[T]) Encoder(s registry.Schema, external bool) (func([]byte, T) ([
 }
 
 func (f format[T]) Decoder(_ registry.Schema, external bool) (func([]byte) (T, error), error) {
-	if !external || !f.validate {
+	if !external {
 		return f.Decode, nil
+	}
+	decode := serde.JSON[T]().Decode
+	if !f.validate {
+		return decode, nil
 	}
 	return func(b []byte) (v T, err error) {
 		if err := validate(f.schema, b); err != nil {
 			return v, err
 		}
-		return f.Decode(b)
+		return decode(b)
 	}, nil
 }
 
