@@ -470,3 +470,31 @@ func TestInputThatRunsAheadOfATableFiresNoTimer(t *testing.T) {
 		})
 	}
 }
+
+// The input that runs ahead raises the clock's highest timestamp, and the timers' own input is idle. A
+// record of a third input shows only that the table is complete up to that record.
+func TestEarlierLookupFiresNoTimerBeforeAnUpdate(t *testing.T) {
+	t.Parallel()
+	b := streams.NewBuilder()
+	in := streams.Source(b, "in", serde.String, serde.Int64)
+	returned := in.Repartition(streams.Named("returned"))
+	in.Merge(returned) // keeps both topics in one sub-topology
+	rows := plainRows(returned)
+	lookUpInTimers(b, rows)
+	processWith(in, func(*valueContext, valueRecord) error { return nil })
+	enrich(streams.Source(b, "orders", serde.String, serde.Int64), rows)
+	r := newTextRun(t, 1)
+	r.createTopic("orders", 1)
+	r.start(1, build(t, b).Plan(), textConfig())
+	r.sendEach("in", versionOfA(10), versionOfA(12), versionOfA(14))
+	r.sendEach("other", rowOfA(11))
+	r.advance(idleTimeout)
+
+	r.instances[0].stalledTopic = application + "-returned-repartition"
+	updates := []event{versionOfA(20), rowOf("c", 60), rowOf("c", 70), rowOf("c", 100)}
+	r.sendEach("in", updates...)
+	r.sendEach("orders", rowOf("b", 15))
+	r.instances[0].stalledTopic = ""
+	r.settle()
+	r.expectLookups([]event{rowOfA(41)}, updates)
+}

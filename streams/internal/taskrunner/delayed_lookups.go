@@ -96,17 +96,18 @@ func (c *Clock) observeInOrder(in *Input) {
 	f := in.source.Flow
 	mayBeBehind := func(table *Flow) bool { return !f.waitsFor(table) }
 	mayHaveSameTime := func(table *Flow) bool { return table.Rank >= f.Rank }
-	switch {
-	case slices.ContainsFunc(c.InOrderWith, mayBeBehind):
+	if slices.ContainsFunc(c.InOrderWith, mayBeBehind) {
 		if slices.Contains(c.Watermark.Sources, f) {
 			*c.high = max(*c.high, in.Time)
 		}
-	case slices.ContainsFunc(c.InOrderWith, mayHaveSameTime):
-		*c.high = max(*c.high, in.Time)
-		c.moveTo(min(in.Time-1, c.watermark.time) - c.lag)
-	default:
-		c.Observe(in.Time)
+		return
 	}
+	*c.high = max(*c.high, in.Time)
+	completeTo := in.Time // c.high may be from an input that runs ahead of the tables
+	if slices.ContainsFunc(c.InOrderWith, mayHaveSameTime) {
+		completeTo--
+	}
+	c.moveTo(min(completeTo, c.watermark.time) - c.lag)
 }
 
 // timeProcessed returns a time up to which the lane has no record left of the accepted cuts.
