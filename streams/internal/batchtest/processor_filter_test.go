@@ -80,6 +80,30 @@ func TestWatermarkPassesAnUpstreamProcessorThatKeepsTimestamps(t *testing.T) {
 	}
 }
 
+// The writer forwards no record after the deployment, so only its offsets tell the reader of the option.
+func TestAddingKeepsTimestampsToASilentWriterReleasesItsReader(t *testing.T) {
+	t.Parallel()
+	topology := func(opts ...streams.ProcessOption) *streams.Builder {
+		b := streams.NewBuilder()
+		keepRare(textSource(b, "other"), opts...).To("in")
+		return b
+	}
+	r := newTextRun(t, 1)
+	first := r.startApplication("first", 1, build(t, topology()).Plan())
+	r.start(1, finalCounts(t, byKey).Plan(), textConfig())
+	r.put("other", 0, minute(0), "rare")
+	first.settle()
+	r.settle()
+	first.deploy(topology(streams.KeepsTimestamps()))
+	for m := 2; m < 8; m++ {
+		r.put("other", 0, minute(m), "common")
+		first.advance(idleTimeout / 2)
+		r.advance(idleTimeout / 2)
+	}
+	r.expectCounted(1)
+	r.expectLate(0)
+}
+
 func TestProcessorThatKeepsTimestampsCannotLowerOne(t *testing.T) {
 	t.Parallel()
 	p := textProcessor{process: func(c *textContext, r textRecord) error {

@@ -64,6 +64,11 @@ func (t *Task) replaceSinks(p *inputPartition, s *progressSnapshot) {
 			continue
 		}
 		c.producers = slices.DeleteFunc(c.producers, func(other *producerTime) bool { return other == old })
+		// The last batch of old may have counted for the ordinary producers. While they are current,
+		// forgetQuietProducers keeps their time, which the successor may never advance.
+		if old.mayChangeTimestamps && c.current == c.findProducer(ordinaryProducers) {
+			c.current = nil
+		}
 		t.commitNeeded = true
 		if c.findProducer(sink.String()) == nil {
 			p.sinkProducer(sink, t.worker.now).confirmed = old.confirmed
