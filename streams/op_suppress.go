@@ -122,6 +122,7 @@ func suppress[K, V any](
 		if s.order != nil {
 			s.order.expiry = &s.expiry
 			s.order.clock = s.streamTime
+			s.order.hasMaxRecords = o.maxRecords > 0
 		}
 		if interval, ok := o.earlyInterval.Get(); ok {
 			// EmitEarly also emits open windows at each interval. The buffer time is then the time

@@ -21,7 +21,8 @@ type suppressionOrder struct {
 	highestDue      *moldau.Timestamp
 	highestDeletion *moldau.Timestamp
 
-	dueByKey *keyTimes // like highestDue, from which it starts when the task opens
+	dueByKey      *keyTimes // like highestDue, from which it starts when the task opens
+	hasMaxRecords bool
 }
 
 // suppressionOrderKey is the key under which a task holds the suppressionOrder of a buffer.
@@ -74,9 +75,13 @@ func (o *suppressionOrder) checkUpdate(rawKey string, ts moldau.Timestamp, repla
 }
 
 // dueBound returns a time by which all changes of an unbuffered key were due. Only an update of the key
-// emits a change ahead of the clock, and that update then stays in the buffer.
+// emits a change ahead of the clock, and that update then stays in the buffer unless that is full.
 func (o *suppressionOrder) dueBound(rawKey string) moldau.Timestamp {
-	return min(o.dueByKey.get([]byte(rawKey)), o.clock.Now())
+	due := o.dueByKey.get([]byte(rawKey))
+	if o.hasMaxRecords {
+		return due
+	}
+	return min(due, o.clock.Now())
 }
 
 // isChecking reports whether a lookup is in progress that must be checked. o may be nil.
