@@ -25,7 +25,7 @@ type inputPartition struct {
 	epoch             ident.LeaderEpoch
 	purged            moldau.Offset       // records below this offset have been deleted
 	time              moldau.Timestamp    // partition time: the highest timestamp processed (ST-4)
-	recent            [2]moldau.Timestamp // the timestamps of the last two records
+	recent            [2]moldau.Timestamp // the timestamps of the last two records; see observe
 	committedProgress inputProgress       // what the last commit told other tasks
 	topologyVersion   topologyVersion     // committed with the position, for downstream applications
 	dependentSinks    moldau.Timestamp    // a metadata value with a bit for each output that depends on it
@@ -296,28 +296,28 @@ func (in *Input) advance() {
 	}
 }
 
-// observe notes that the decoded record is being processed.
-func (in *Input) observe() {
+// maxLiveAge is the age in milliseconds up to which a record counts as live.
+const maxLiveAge = 250
+
+// observe notes that the decoded record is being processed at the wall-clock time now.
+func (in *Input) observe(now moldau.Timestamp) {
 	in.time = max(in.time, in.Time)
-	if in.ownTime != moldau.NoTimestamp {
-		in.recent = [2]moldau.Timestamp{in.recent[1], in.ownTime}
+	if in.ownTime == moldau.NoTimestamp {
+		return
+	}
+	in.recent = [2]moldau.Timestamp{in.recent[1], in.ownTime}
+	// The wall clock confirms the timestamp of live input. To await the next record instead would add
+	// the gap between the two to the latency.
+	followsLiveRecord := in.recent[0] != moldau.NoTimestamp && in.recent[0] >= now-maxLiveAge
+	if followsLiveRecord && in.ownTime <= now {
+		in.recent[0] = in.ownTime
 	}
 }
 
-// floor returns the time from which the partition's unread records are expected: the last
-// timestamp, or the one before it if the last may be an outlier. The partition time would not do,
-// because one timestamp far in the future would then stop all waiting for this partition.
-func (p *inputPartition) floor() moldau.Timestamp {
-	previous, last := p.recent[0], p.recent[1]
-	if previous == moldau.NoTimestamp || last-previous > maxFloorStep {
-		return previous
-	}
-	return last
-}
-
-// maxFloorStep is how many milliseconds one record may raise the floor of its partition. To await the
-// next record instead would add the gap between records to the latency.
-const maxFloorStep = 100
+// floor returns the time from which the partition's unread records are expected: the lower of the
+// last two timestamps. The partition time would not do, because one timestamp far in the future
+// would then stop all waiting for this partition.
+func (p *inputPartition) floor() moldau.Timestamp { return min(p.recent[0], p.recent[1]) }
 
 // writersFloor is like floor for a split partition, but uses the progress that its writers have
 // committed. It returns NoTimestamp if that is unknown. If records are rare, it is well ahead of

@@ -298,7 +298,7 @@ func (t *Task) process(limit int, startsRound bool) (failed *Input, n int, err e
 // alarms that precede it.
 func (t *Task) advanceToRecord(in *Input) error {
 	t.StreamTime = max(t.StreamTime, in.Time)
-	in.observe()
+	in.observe(t.worker.now)
 	if len(t.detours) > 0 {
 		t.startRecordStep(in)
 	}
