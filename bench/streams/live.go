@@ -53,17 +53,25 @@ func (latency) measure(ctx context.Context, t *trial) (m measurement, err error)
 	if err := pause(ctx, 5*time.Second); err != nil { // the library polls less often after 3 s
 		return nil, err
 	}
-	// resources takes a snapshot of the time and of the CPU time so far.
+	// The library's IdleTimeout ends in the first period, and each task then commits a watermark.
+	if m[settlingCPU], err = t.measureCPU(ctx, a, period); err != nil {
+		return nil, err
+	}
+	m[idleCPU], err = t.measureCPU(ctx, a, period)
+	return m, err
+}
+
+// measureCPU returns the percentage of a core that an application uses in the next period.
+func (t *trial) measureCPU(ctx context.Context, a *application, period time.Duration) (float64, error) {
 	from, err := a.resources(t)
 	if err != nil {
-		return nil, err
+		return 0, err
 	}
 	if err := pause(ctx, period); err != nil {
-		return nil, err
+		return 0, err
 	}
 	to, err := a.resources(t)
-	m[idleCPU] = 100 * (to.cpu - from.cpu).Seconds() / to.at.Sub(from.at).Seconds()
-	return m, err
+	return 100 * (to.cpu - from.cpu).Seconds() / to.at.Sub(from.at).Seconds(), err
 }
 
 // failover measures how long after kill -9 of one of two instances all results arrive again.

@@ -32,6 +32,7 @@ const (
 
 	medianLatency metric = "median latency, ms"
 	tailLatency   metric = "99th percentile, ms"
+	settlingCPU   metric = "CPU while becoming idle, % of a core"
 	idleCPU       metric = "idle CPU, % of a core"
 	resumeTime    metric = "s until results resume"
 )
@@ -42,7 +43,7 @@ var absoluteMetrics = []metric{idleCPU, resumeTime}
 // metrics lists all metrics in output order.
 var metrics = []metric{
 	rate, cpu, broker, peak, growth, seconds, stateless, windowed, twoMonths, twelveMonths, slowdown,
-	medianLatency, tailLatency, idleCPU, resumeTime,
+	medianLatency, tailLatency, settlingCPU, idleCPU, resumeTime,
 }
 
 // measurement holds the metrics of one run.
