@@ -88,6 +88,9 @@ func (vc *versionClient) Process(c *streams.ProcessorContext[string, string], r 
 // TestVersionedStoreEqualsModel compares random writes and lookups with a map of all versions
 // (ST-61).
 func TestVersionedStoreEqualsModel(t *testing.T) {
+	if testing.Short() {
+		t.Skip("compares thousands of records with a model")
+	}
 	t.Parallel()
 	for seed := range uint64(10) {
 		r := rand.New(rand.NewPCG(seed, 0))
@@ -180,6 +183,9 @@ func TestVersionedTableUpdates(t *testing.T) {
 // the result with a join that knows all versions in advance. The stream pauses for longer than the
 // history retention, which must not cost the buffered records their matches (ST-75).
 func TestTemporalJoinEqualsBatch(t *testing.T) {
+	if testing.Short() {
+		t.Skip("compares thousands of records with a model")
+	}
 	t.Parallel()
 	const disorder = 15
 	for seed := range uint64(8) {

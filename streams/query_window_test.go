@@ -40,6 +40,9 @@ func windowedCounts() map[string]windowedCountFunc {
 // sides may change and windows may close within one commit, and the instance restarts with and
 // without local state (ST-48, ST-77).
 func TestJoinedWindows(t *testing.T) {
+	if testing.Short() {
+		t.Skip("compares thousands of records with a model")
+	}
 	t.Parallel()
 	for name, counts := range windowedCounts() {
 		for _, joinType := range []string{"inner", "left", "outer"} {
