@@ -62,7 +62,7 @@ func (w *Worker) commit() error {
 		return nil
 	}
 	begun := w.instance.now()
-	w.beginCommit(begun)
+	w.postponePoll(begun)
 	if err := w.copyFutureRows(); err != nil {
 		return err
 	}

@@ -32,8 +32,8 @@ type earlyCommits struct {
 	pollAfter atomic.Pointer[time.Time]
 }
 
-// beginCommit makes the poller wait for a commit, if the worker alternates with it.
-func (w *Worker) beginCommit(now time.Time) {
+// postponePoll makes the poller wait for a commit, if the worker alternates with it.
+func (w *Worker) postponePoll(now time.Time) {
 	if !w.alternatesWithPolls() {
 		w.early.pollAfter.Store(nil)
 		return

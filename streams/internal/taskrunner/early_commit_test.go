@@ -37,7 +37,7 @@ func TestPollWaitsForEarlyCommit(t *testing.T) {
 
 			time.Sleep(ms) // the poller has set its timer
 			begun := time.Now()
-			w.beginCommit(begun)
+			w.postponePoll(begun)
 			time.Sleep(c.commitTime)
 			w.early.observe(begun, time.Now(), &config)
 			i.poller.committed.Notify()
