@@ -174,6 +174,8 @@ func saramaMember(t *testing.T, address, topic, group string, n int) []record {
 	config.Version = sarama.MaxVersion
 	config.Consumer.Offsets.Initial = sarama.OffsetOldest
 	config.Consumer.Offsets.AutoCommit.Enable = false
+	// sarama has one connection to a broker, so each commit waits for the fetch before it.
+	config.Consumer.MaxWaitTime = 20 * time.Millisecond
 	g, err := sarama.NewConsumerGroup([]string{address}, group, config)
 	if err != nil {
 		t.Fatal(err)

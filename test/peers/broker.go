@@ -89,19 +89,32 @@ func Run(ctx context.Context, o Options) (*Broker, error) {
 		}
 	}
 	heap := cmp.Or(o.Heap, "1g")
-	b.args = quickJVM()
-	if o.ProductionJVMFlags {
-		b.args = []string{ // as in kafka-run-class.sh
+	b.args, err = brokerFlags(classPath, o.ProductionJVMFlags)
+	if err != nil {
+		return nil, err
+	}
+	b.args = append(b.args, "-Xmx"+heap, "-Xms"+heap, "-Djava.awt.headless=true")
+	b.args = append(b.args, "-cp", classPath, "kafka.Kafka", config)
+	return b, b.Launch(ctx)
+}
+
+// brokerFlags returns the flags that tune a broker's JVM.
+func brokerFlags(classPath string, isProduction bool) ([]string, error) {
+	if isProduction {
+		flags := []string{ // as in kafka-run-class.sh
 			"-server",
 			"-XX:+UseG1GC",
 			"-XX:MaxGCPauseMillis=20",
 			"-XX:InitiatingHeapOccupancyPercent=35",
 			"-XX:+ExplicitGCInvokesConcurrent",
 		}
+		return flags, nil
 	}
-	b.args = append(b.args, "-Xmx"+heap, "-Xms"+heap, "-Djava.awt.headless=true")
-	b.args = append(b.args, "-cp", classPath, "kafka.Kafka", config)
-	return b, b.Launch(ctx)
+	archive, err := classArchive(classPath)
+	if err != nil {
+		return nil, err
+	}
+	return append(quickJVM(), "-XX:SharedArchiveFile="+archive), nil
 }
 
 // Launch starts the process and waits until the broker is ready. After Kill or Stop, it restarts the

@@ -2,6 +2,7 @@ package peers
 
 import (
 	"context"
+	_ "embed"
 	"fmt"
 	"os"
 	"os/exec"
@@ -56,27 +57,35 @@ func ToolFlags(classDirs ...string) ([]string, error) {
 		"-XX:CompileThresholdScaling=10", // most code runs too briefly to repay its compilation
 		"-XX:SharedArchiveFile=" + archive,
 		"-Xlog:disable", // another JDK ignores the archive, and would say so on standard output
-		"-Dpeer.log.level=WARN",
-		"-Dpeer.log.target=SYSTEM_ERR",
+		// Configuring Log4j Core would take a fifth of a tool's time.
+		"-Dlog4j2.loggerContextFactory=org.apache.logging.log4j.simple.SimpleLoggerContextFactory",
+		"-Dlog4j2.simplelogLevel=WARN",
 		"-cp", classPath,
 	}
 	return flags, nil
 }
 
-// classArchive returns the path of a class data sharing archive (JEP 350) with the classes that
-// each of Kafka's tools loads at its start. It saves a third of a tool's CPU time. classPath has
+//go:embed LoadClasses.java
+var loadClassesSource []byte
+
+// classArchive returns the path of a class data sharing archive (JEP 350) with the classes of
+// Kafka's clients and tools, and of the Java compiler. It halves a tool's CPU time. classPath has
 // two entries: a wildcard for all jars, and the directory with the logging configuration.
 func classArchive(classPath string) (string, error) {
 	const name = "tools.jsa"
 	// An archive is made from jars alone, and is valid for any class path that starts with them.
 	entries := filepath.SplitList(classPath)
 	jars, configDir := entries[0], entries[1]
-	dir, err := EnsureCached("kafka-"+Version+"-archive", func(dir string) error {
+	dir, err := EnsureCached("kafka-"+Version+"-classes", func(dir string) error {
+		source := filepath.Join(dir, "LoadClasses.java")
+		if err := os.WriteFile(source, loadClassesSource, 0o644); err != nil {
+			return err
+		}
 		java := JavaCommand(context.Background(),
 			"-XX:ArchiveClassesAtExit="+filepath.Join(dir, name),
 			"-Dlog4j2.configurationFile="+filepath.Join(configDir, "log4j2.xml"),
 			"-cp", jars,
-			toolClasses["kafka-topics"], "--version")
+			source)
 		out, err := java.CombinedOutput()
 		if err != nil {
 			// Some builds of the JDK cannot make archives. The tools also run without one.

@@ -240,11 +240,12 @@ func javaClient(t *testing.T, address, from, to, _ string) ([]string, string) {
 	if err := peers.CheckPrerequisites(); err != nil {
 		peers.SkipOrFail(t, err)
 	}
-	classPath, err := peers.ClassPath()
+	flags, err := peers.ToolFlags()
 	if err != nil {
 		t.Fatal(err)
 	}
-	return peers.JavaCommandLine("-cp", classPath, "testdata/Copier.java", address, from, to), ""
+	args := append(flags, "testdata/Copier.java", address, from, to)
+	return peers.JavaCommandLine(args...), ""
 }
 
 func newBroker(t *testing.T) *subject.Broker {
