@@ -188,7 +188,11 @@ func fanOut[T any](
 		}
 		run := func() {
 			err := send(route{broker, hasMoved}, led)
-			if err != nil && !errors.Is(err, errMoved) { // leadership may have moved
+			// A canceled request says nothing about its leader. A shutdown cancels the fetches while
+			// the last commit and purge still need the leaders.
+			isCanceled := ctx.Err() != nil && !errors.Is(context.Cause(ctx), context.DeadlineExceeded)
+			mayHaveMoved := err != nil && !errors.Is(err, errMoved) && !isCanceled
+			if mayHaveMoved {
 				for _, item := range led {
 					c.invalidateLeader(partitionOf(item))
 				}
