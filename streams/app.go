@@ -168,6 +168,8 @@ type App struct {
 	config   Config
 	instance atomic.Pointer[taskrunner.Instance] // non-nil only during Run
 	paused   atomic.Bool
+	// finalCounters has the counters of the last run that has ended, or nil.
+	finalCounters atomic.Pointer[[]taskrunner.Metric]
 
 	minCommitInterval time.Duration // 0 if Config.CommitInterval was set
 }
@@ -281,6 +283,7 @@ const (
 )
 
 func (a *App) run(ctx context.Context, mode runMode) error {
+	a.finalCounters.Store(nil)
 	bounded := mode != runUntilCanceled
 	c := a.config
 	brokers, err := kafka.Dial(ctx, append([]kgo.Opt{
@@ -343,6 +346,7 @@ func (a *App) run(ctx context.Context, mode runMode) error {
 	}
 	a.instance.Store(instance)
 	defer a.instance.Store(nil) // the caller may close the engine after Run
+	defer a.saveCounters(instance)
 	if err := instance.Run(ctx); err != nil {
 		return err
 	}

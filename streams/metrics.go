@@ -2,8 +2,10 @@ package streams
 
 import (
 	"io"
+	"slices"
 
 	"github.com/moldau/moldau/internal/kit/metric"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
 // Metric is one sample of an application metric, in the Prometheus data model.
@@ -14,20 +16,31 @@ type Metric struct {
 	Value      float64
 }
 
-// Metrics returns the current metrics of this instance, with samples of the same name adjacent. It
-// returns nil unless Run is in progress. docs/develop/streams/operations.md describes each metric.
+// Metrics returns the current metrics of this instance, with samples of the same name adjacent.
+// After Run, RunToEnd or CatchUp has returned, it returns the final counters of that call, and no gauges.
+// docs/develop/streams/operations.md describes each metric.
 func (a *App) Metrics() []Metric {
-	i := a.instance.Load()
-	if i == nil {
+	var all []taskrunner.Metric
+	if i := a.instance.Load(); i != nil {
+		all = i.Metrics()
+	} else if final := a.finalCounters.Load(); final != nil {
+		all = *final
+	} else {
 		return nil
 	}
-	all := i.Metrics()
 	metrics := make([]Metric, len(all))
 	for n, m := range all {
-		m.Labels = append(m.Labels, [2]string{"application", a.config.ApplicationID})
+		m.Labels = append(slices.Clone(m.Labels), [2]string{"application", a.config.ApplicationID})
 		metrics[n] = Metric(m)
 	}
 	return metrics
+}
+
+// saveCounters keeps the counters of an instance that has stopped, because a bounded run can end
+// before the first scrape.
+func (a *App) saveCounters(i *taskrunner.Instance) {
+	counters := slices.DeleteFunc(i.Metrics(), func(m taskrunner.Metric) bool { return !m.Counter })
+	a.finalCounters.Store(&counters)
 }
 
 // WriteMetrics writes the metrics to w in the Prometheus text format:
