@@ -260,6 +260,9 @@ func (a *App) Run(ctx context.Context) error { return a.run(ctx, runUntilCancele
 // run, Run or RunToEnd continue with the newer records. Those that belong to a window that was emitted
 // are late; see CatchUp.
 //
+// An instance that calls Run cannot share the work. If it keeps the run from completing, RunToEnd
+// returns an error after one or two times Config.SessionTimeout.
+//
 // RunToEnd closes only this application's windows. Applications that read its output close their last
 // ones when it has no unprocessed input, and its input and output have been quiet for their
 // Config.IdleTimeout. A reader that cannot see its group may leave those windows open. If a job will

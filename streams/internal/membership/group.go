@@ -78,6 +78,7 @@ type Config struct {
 	Group      string
 	InstanceID string    // empty for a dynamic member
 	Producers  Producers // the instance's transactional IDs
+	Bounded    bool      // the instance stops at the end of the input
 	// LeaveOnDisconnect asks the coordinator not to wait for the session timeout if the process dies.
 	LeaveOnDisconnect bool
 	SessionTimeout    time.Duration
@@ -101,7 +102,8 @@ type Group struct {
 	// lostState is set if the member has started without any local state and has received stateful
 	// tasks. A static member gets its old tasks back without a rebalance, so it must request one to
 	// let their standbys take over.
-	lostState bool
+	lostState  bool
+	mixedCheck mixedGroupCheck
 
 	refreshRequested atomic.Bool // the inputs seem to have changed
 
@@ -259,6 +261,7 @@ func (g *Group) Join(ctx context.Context, owned []TaskID) (Assignment, error) {
 	if err != nil {
 		return Assignment{}, err
 	}
+	local.Unbounded = !c.Bounded
 	local.Producers = c.Producers
 	local.Peers = g.assigned.Peers // the leader aborts the transactions of those that have left
 	summary := c.Topology.Summary()
@@ -412,7 +415,8 @@ const maxHeartbeatInterval = 500 * time.Millisecond
 
 // heartbeatLoop sends heartbeats until the member must rejoin. If tasks were revoked, it ignores
 // rebalances and returns nil once the workers have closed those tasks. Otherwise it returns nil
-// when NeedsRebalance is true. It returns any non-retriable heartbeat error.
+// when NeedsRebalance is true. It returns any non-retriable heartbeat error, and that of
+// checkMixedGroup.
 func (g *Group) heartbeatLoop(ctx context.Context, revoked bool) error {
 	c := &g.config
 	interval := min(max(c.SessionTimeout/10, time.Millisecond), maxHeartbeatInterval)
@@ -438,6 +442,9 @@ func (g *Group) heartbeatLoop(ctx context.Context, revoked bool) error {
 		}
 		if !revoked && (isRebalancing || g.NeedsRebalance(ctx, c.Clock.Now())) {
 			return nil
+		}
+		if err := g.checkMixedGroup(ctx); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -17,6 +17,8 @@ type subscription struct {
 // State tells the leader which state a member has, and other members how to query it.
 type State struct {
 	Endpoint string `json:"endpoint,omitempty"`
+	// Unbounded is set if the member does not stop at the end of the input. Earlier versions omit it.
+	Unbounded bool `json:"unbounded,omitempty"`
 	// Positions has the sum of the changelog positions of each task that has local state.
 	Positions map[TaskID]moldau.Offset `json:"positions,omitempty"`
 	// CaughtUp has the running tasks, and the standby tasks that are within the acceptable lag.

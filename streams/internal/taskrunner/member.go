@@ -20,6 +20,7 @@ func (i *Instance) newGroup() *membership.Group {
 		Clock:       i.config.Clock,
 		Logger:      i.config.Logger,
 		Group:       i.config.Application,
+		Bounded:     i.config.Bounded,
 		Producers:   i.producers(), // transactional IDs, which the leader fences if this member dies
 		// The coordinator removes a member whose connection closes only if standbys can take over.
 		// Without them, waiting for a restart is faster than a restore on another instance.
