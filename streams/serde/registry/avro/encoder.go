@@ -15,7 +15,11 @@ import (
 // newEncoder returns a function that writes values in schema. decodesTags is set if the serde puts
 // a tag around each union value that it reads into an interface.
 func newEncoder[T any](schema *avro.Schema, decodesTags bool) func([]byte, T) ([]byte, error) {
-	t := newTagger(schema, decodesTags)
+	root, err := newRootNode(schema)
+	if err != nil {
+		return func(dst []byte, _ T) ([]byte, error) { return dst, err }
+	}
+	t := newTagger(root, decodesTags)
 	return func(dst []byte, v T) ([]byte, error) {
 		b, err := schema.AppendEncode(dst, &v) // also rejects a cyclic value
 		if err != nil || t == nil {
@@ -38,13 +42,8 @@ type tagger struct {
 	structs     structCache
 }
 
-// newTagger returns nil if no data of the schema looks like a tag, or if the schema uses a type
-// before its definition, which Avro's specification forbids.
-func newTagger(schema *avro.Schema, decodesTags bool) *tagger {
-	root, err := newNode(schema.Root(), "" /* namespace */, map[string]*node{})
-	if err != nil {
-		return nil
-	}
+// newTagger returns nil if no data of the schema looks like a tag.
+func newTagger(root *node, decodesTags bool) *tagger {
 	t := &tagger{
 		root:        root,
 		decodesTags: decodesTags,

@@ -87,6 +87,34 @@ func TestMapWhoseKeyNamesABranch(t *testing.T) {
 	write(optional(record("x", counts)), object{"n.A": object{"x": object{"null": nil}}}, "\x02"+nullEntry)
 }
 
+func TestTypeThatIsUsedBeforeItsDefinition(t *testing.T) {
+	counts := optional(mapOf(optionalInt))
+	later := `{"type":"record","name":"A","fields":[{"name":"null","type":` + counts + `}]}`
+	// The name A refers to this type until n.A is defined.
+	withoutNamespace := `{"type":"fixed","name":"A","namespace":"","size":1}`
+	for _, c := range []struct{ first, second, payload string }{
+		{`"A"`, counts, nullEntry + nullEntry},
+		{optional(`"A"`), optional(`"n.A"`), "\x02\x00\x02" + nullEntry},
+		{optional(mapOf(optional(`"A"`))), `"null"`, nullEntry},
+		{`["null","int","A"]`, counts, "\x04\x00" + nullEntry},
+		{withoutNamespace, optional(mapOf(optional(`"A"`))), "x\x02\x02\x08null\x02y\x00"},
+	} {
+		schema := `{"type":"record","name":"n.R","fields":[{"name":"a","type":` + c.first +
+			`},{"name":"b","type":` + c.second + `},{"name":"c","type":` + later + `}]}`
+		payload := c.payload + nullEntry
+		checkRewrites[any](t, schema, payload)
+
+		codec := newCodec(t, schema)
+		text, _, err := codec.ToJSON([]byte(payload))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, err := fromJSON(codec, registry.Selector{}, string(text)); err != nil || string(got) != payload {
+			t.Errorf("%s: wrote %s as %q, %v, want %q", schema, text, got, err, payload)
+		}
+	}
+}
+
 func TestTaggingKeepsTheOtherFields(t *testing.T) {
 	type absent struct{ B int }
 	type inlined struct{ A, C int }

@@ -26,7 +26,7 @@ func NewJSONCodec(s registry.Schema) (registry.JSONCodec, error) {
 	if err != nil {
 		return registry.JSONCodec{}, err
 	}
-	root, err := newNode(schema.Root(), "" /* namespace */, map[string]*node{})
+	root, err := newRootNode(schema)
 	if err != nil {
 		return registry.JSONCodec{}, err
 	}
@@ -91,15 +91,44 @@ type node struct {
 	kinds   map[jsonKind]int // the number of branches of each kind
 }
 
-// newNode converts s, which is in the given namespace. named has the types that are defined so far.
-func newNode(s *avro.SchemaNode, namespace string, named map[string]*node) (*node, error) {
+// newRootNode converts a schema. Like the parser, it accepts a type that is used before its definition.
+func newRootNode(schema *avro.Schema) (*node, error) {
+	b := nodeBuilder{named: make(map[string]*node)}
+	root := b.convert(schema.Root(), "" /* namespace */)
+	for _, r := range b.forward {
+		*r.target = b.findNamed(r.name, r.namespace)
+		if *r.target == nil {
+			return nil, fmt.Errorf("invalid Avro schema: the type %s is not defined", r.name)
+		}
+	}
+	for _, union := range b.unions {
+		union.indexBranches()
+	}
+	return root, nil
+}
+
+type nodeBuilder struct {
+	named   map[string]*node // the types that are defined so far
+	forward []forwardReference
+	unions  []*node
+}
+
+// forwardReference is a use of a type that precedes its definition.
+type forwardReference struct {
+	name      string
+	namespace string
+	target    **node // an element of node.children
+}
+
+// convert converts s, which is in the given namespace. It returns nil if s is a forward reference.
+func (b *nodeBuilder) convert(s *avro.SchemaNode, namespace string) *node {
 	n := &node{SchemaNode: s, name: s.Type, logical: logicalTypeOf(s)}
 	var children []*avro.SchemaNode
 	switch s.Type {
 	case "null", "boolean", "int", "long", "float", "double", "bytes", "string":
 	case "record", "error", "enum", "fixed":
 		n.name = fullName(s)
-		named[n.name] = n
+		b.named[n.name] = n
 		namespace = n.name[:strings.LastIndex(n.name, ".")+1] // with its final dot, or empty
 		for i := 0; isRecord(s) && i < len(s.Fields); i++ {
 			children = append(children, &s.Fields[i].Type)
@@ -109,26 +138,32 @@ func newNode(s *avro.SchemaNode, namespace string, named map[string]*node) (*nod
 	case "map":
 		children = append(children, s.Values)
 	case "union":
+		b.unions = append(b.unions, n)
 		for i := range s.Branches {
 			children = append(children, &s.Branches[i])
 		}
 	default:
-		return findNamed(s.Type, namespace, named)
+		return b.findNamed(s.Type, namespace)
 	}
-	for _, child := range children {
-		converted, err := newNode(child, namespace, named)
-		if err != nil {
-			return nil, err
+	n.children = make([]*node, len(children))
+	for i, child := range children {
+		n.children[i] = b.convert(child, namespace)
+		if n.children[i] == nil {
+			reference := forwardReference{name: child.Type, namespace: namespace, target: &n.children[i]}
+			b.forward = append(b.forward, reference)
 		}
-		n.children = append(n.children, converted)
 	}
-	switch s.Type {
-	case "enum":
+	if s.Type == "enum" {
 		n.indexSymbols()
-	case "union":
-		n.indexBranches()
 	}
-	return n, nil
+	return n
+}
+
+func (b *nodeBuilder) findNamed(name, namespace string) *node {
+	if n := b.named[namespace+name]; n != nil && !strings.Contains(name, ".") {
+		return n
+	}
+	return b.named[strings.TrimPrefix(name, ".")]
 }
 
 func (n *node) indexSymbols() {
@@ -150,16 +185,6 @@ func (n *node) indexBranches() {
 	for i, branch := range slices.Backward(n.children) {
 		n.indexes[branch.name] = i
 	}
-}
-
-func findNamed(name, namespace string, named map[string]*node) (*node, error) {
-	if n := named[namespace+name]; n != nil && !strings.Contains(name, ".") {
-		return n, nil
-	}
-	if n := named[strings.TrimPrefix(name, ".")]; n != nil {
-		return n, nil
-	}
-	return nil, fmt.Errorf("invalid Avro schema: the type %s is used before its definition", name)
 }
 
 // jsonKind is a type of JSON.
