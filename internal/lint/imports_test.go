@@ -237,8 +237,12 @@ var importRules = []importRule{
 		reason:    "generated topologies use the library as an application does",
 	},
 	{
+		layer:  "streams/internal/jsonutf8",
+		reason: "the serdes import it, and must not depend on the runtime",
+	},
+	{
 		layer:          "streams/serde",
-		mayImport:      ".$",
+		mayImport:      ".$ streams/internal/jsonutf8",
 		testsMayImport: upToProto + " streams",
 		reason:         "applications use serdes without the rest of the library",
 	},

@@ -46,7 +46,7 @@ func (s jsonSerde[T]) Bind(c Context) Serde[T] {
 	if c.Usage == External {
 		return s
 	}
-	return internalJSONSerde[T]{s}
+	return internalJSONSerde[T]{jsonSerde: s, isKey: c.Key}
 }
 
 // CheckType returns an error if encoding would lose the contents of a struct in T. If key is set, it

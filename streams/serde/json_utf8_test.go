@@ -104,7 +104,7 @@ func FuzzInternalJSONKeepsStrings(f *testing.F) {
 	f.Add("\xff", "\xfe")
 	f.Add("\xff", "\ufffdff")
 	f.Add("\ufffd", "\ufffdff")
-	f.Add("é\xef\xbf", `{"ID":"efbfbd"}`+escapedSuffix)
+	f.Add("é\xef\xbf", `{"ID":"efbfbd"}`+"\t \r\t")
 	s := Bind(JSON[row](), Context{Usage: Store})
 	f.Fuzz(func(t *testing.T, a, b string) {
 		_, _ = s.Decode([]byte(b)) // must not panic
@@ -120,4 +120,24 @@ func FuzzInternalJSONKeepsStrings(f *testing.F) {
 			t.Errorf("decoded %#v, %v, want %#v", got, err, v)
 		}
 	})
+}
+
+// byteText has no string that could be escaped.
+type byteText []byte
+
+func (b byteText) MarshalText() ([]byte, error) { return b, nil }
+
+func (b *byteText) UnmarshalText(text []byte) error {
+	*b = bytes.Clone(text)
+	return nil
+}
+
+func TestJSONKeyThatLosesBytesInItsMarshaler(t *testing.T) {
+	t.Parallel()
+	s := Bind(JSON[byteText](), Context{Usage: Store, Key: true})
+	for key, isRejected := range map[string]bool{"\xff": true, "\\ufffd\xfe": true, "\ufffd": false, `\ufffd`: false} {
+		if got, err := s.Append(nil, byteText(key)); isRejected != (err != nil) {
+			t.Errorf("Append(%q) returned %q, %v", key, got, err)
+		}
+	}
 }

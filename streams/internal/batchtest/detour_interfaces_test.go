@@ -46,3 +46,13 @@ func TestDetourStopsAtUnknownDynamicType(t *testing.T) {
 	r.sendCounting()
 	r.expectInternalLoss("batchtest.unknown")
 }
+
+func TestDetourKeepsInvalidUTF8InAnInterface(t *testing.T) {
+	t.Parallel()
+	in := newLoopInput(1, 0)
+	in.b.UseJSON()
+	convert := func(int64) []any { return []any{"\xff", []string{"\xfe", "\ufffdfe"}} }
+	r, _ := in.start(t, lookUpAs(in.stream().Stream, convert, nil))
+	r.sendCounting()
+	r.settle() // the detour fails if a value changes
+}

@@ -18,6 +18,8 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+
+	"github.com/moldau/moldau/streams/internal/jsonutf8"
 )
 
 // Serde encodes the values of type T whose interfaces hold the given Types.
@@ -25,7 +27,17 @@ type Serde[T any] struct{ Types *Types }
 
 // Append appends the encoding of v to dst. It does not modify v.
 func (s Serde[T]) Append(dst []byte, v T) ([]byte, error) {
-	e := &encoder{types: s.Types}
+	return jsonutf8.Append[T](lineCodec[T](s), dst, v)
+}
+
+// Decode returns the value that b encodes.
+func (s Serde[T]) Decode(b []byte) (T, error) { return jsonutf8.Decode[T](lineCodec[T](s), b) }
+
+// lineCodec is a Serde that does not keep invalid UTF-8.
+type lineCodec[T any] Serde[T]
+
+func (c lineCodec[T]) Append(dst []byte, v T) ([]byte, error) {
+	e := &encoder{types: c.Types}
 	e.replace = e.toReference
 	e.replaceRaw = quoteRaw
 	if err := e.addLine("" /* prefix */, reflect.ValueOf(&v).Elem()); err != nil {
@@ -34,10 +46,9 @@ func (s Serde[T]) Append(dst []byte, v T) ([]byte, error) {
 	return append(dst, bytes.Join(e.lines, []byte("\n"))...), nil
 }
 
-// Decode returns the value that b encodes.
-func (s Serde[T]) Decode(b []byte) (v T, err error) {
+func (c lineCodec[T]) Decode(b []byte) (v T, err error) {
 	lines := bytes.Split(b, []byte("\n"))
-	d := &decoder{types: s.Types, lines: lines}
+	d := &decoder{types: c.Types, lines: lines}
 	d.replace = d.fromReference
 	d.replaceRaw = unquoteRaw
 	err = d.decode(lines[0], reflect.ValueOf(&v))

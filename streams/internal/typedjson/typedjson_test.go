@@ -35,6 +35,7 @@ func examples() []any {
 		map[string]any(nil), map[string]any{"a": map[string]any{"b": int8(1), "c": nil}},
 		map[status][]*int{"a": {new(1)}}, []map[int]any{{1: status("a")}},
 		json.RawMessage(`{"a": "<b>"}`), []json.RawMessage{nil, {}, []byte(" null")},
+		"\xff", map[string]any{"\xff": status("\xfe"), "\xfe": "\ufffdff"},
 		&order{notes: notes{Note: 1}, Extra: &[1]any{order{Status: "new"}}},
 	}
 }

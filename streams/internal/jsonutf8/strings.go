@@ -1,6 +1,10 @@
-package serde
+package jsonutf8
 
-import "reflect"
+import (
+	"encoding"
+	"encoding/json"
+	"reflect"
+)
 
 // mapStrings returns v with f applied to each string that JSON may encode. It does not modify v, and
 // the result shares the unchanged parts with it.
@@ -52,7 +56,9 @@ func (m stringMapper) updateItems(v reflect.Value) (isChanged bool) {
 }
 
 func (m stringMapper) updateFields(v reflect.Value) (isChanged bool) {
-	encodesItself := hasMarshaler(reflect.PointerTo(v.Type()))
+	pointer := reflect.PointerTo(v.Type())
+	encodesItself := pointer.Implements(reflect.TypeFor[json.Marshaler]()) ||
+		pointer.Implements(reflect.TypeFor[encoding.TextMarshaler]())
 	for f, value := range v.Fields() {
 		isVisible := f.IsExported() || f.Anonymous || encodesItself
 		if !isVisible || f.Tag.Get("json") == "-" {

@@ -1,0 +1,141 @@
+// Package jsonutf8 keeps invalid UTF-8 in JSON. encoding/json replaces it with U+FFFD, so distinct keys
+// would become equal and stored values would change at a restart. This package escapes the strings of
+// such a value, and encodes any other value as usual. See docs/adr/0100.
+package jsonutf8
+
+import (
+	"bytes"
+	"encoding/hex"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode/utf8"
+)
+
+// Codec is an encoding that uses encoding/json. Its Decode must ignore trailing white space.
+type Codec[T any] interface {
+	Append(dst []byte, v T) ([]byte, error)
+	Decode(b []byte) (T, error)
+}
+
+const (
+	replacementCharacter = "\ufffd"
+	// replacedByte is what encoding/json writes for an invalid byte. It does not escape a real U+FFFD.
+	replacedByte = `\ufffd`
+	// escapedSuffix follows a value whose strings are escaped. It is white space, which JSON allows
+	// there and encoding/json never writes.
+	escapedSuffix = "\t \r\t"
+)
+
+// Append appends the encoding of v to dst. It fails if a marshaler does not restore an escaped string.
+func Append[T any](c Codec[T], dst []byte, v T) ([]byte, error) {
+	b, err := c.Append(dst, v)
+	if err != nil {
+		return b, err
+	}
+	text := b[len(dst):]
+	hasReplacement := bytes.Contains(text, []byte(replacedByte)) || bytes.Contains(text, []byte(replacementCharacter))
+	if !hasReplacement {
+		return b, nil
+	}
+	affected := findEscapableStrings(v)
+	invalid := slices.IndexFunc(affected, func(s string) bool { return !utf8.ValidString(s) })
+	// v itself may contain U+FFFD, and a marshaler may keep invalid bytes, for example in hexadecimal.
+	if invalid < 0 || restores(c, text, affected) {
+		return b, nil
+	}
+	b, err = c.Append(dst, mapStrings(v, escapeString))
+	b = append(b, escapedSuffix...)
+	if err == nil && restores(c, b[len(dst):], affected) {
+		return b, nil
+	}
+	return dst, fmt.Errorf("JSON does not restore a %T with the string %.40q, which is not valid UTF-8: make its "+
+		"marshalers restore any string, or tag the fields that they omit `json:\"-\"`", v, affected[invalid])
+}
+
+// AppendKey is like Append. It also fails if a marshaler returns invalid UTF-8 that was not escaped,
+// for example from a byte slice, because other keys would have the same encoding.
+func AppendKey[T any](c Codec[T], dst []byte, key T) ([]byte, error) {
+	b, err := Append(c, dst, key)
+	if err != nil {
+		return b, err
+	}
+	text := b[len(dst):]
+	replaced := bytes.Count(text, []byte(replacedByte))
+	if replaced == 0 {
+		return b, nil
+	}
+	// The key itself may contain those six characters. Unlike a replaced byte, they survive a round trip.
+	decoded, err := c.Decode(text)
+	if err != nil {
+		return dst, err
+	}
+	again, err := c.Append(nil, decoded)
+	if err != nil {
+		return dst, err
+	}
+	if bytes.Count(again, []byte(replacedByte)) < replaced {
+		return dst, fmt.Errorf("JSON would merge the key %.100s with others, because a marshaler in %T returns "+
+			"invalid UTF-8: make it encode its bytes, for example in hexadecimal", text, key)
+	}
+	return b, nil
+}
+
+// Decode reverses Append and AppendKey.
+func Decode[T any](c Codec[T], b []byte) (T, error) {
+	v, err := c.Decode(b)
+	if err != nil || !bytes.HasSuffix(b, []byte(escapedSuffix)) {
+		return v, err
+	}
+	return mapStrings(v, unescapeString), nil
+}
+
+// restores reports whether text decodes to a value with the given result of findEscapableStrings.
+func restores[T any](c Codec[T], text []byte, affected []string) bool {
+	decoded, err := Decode(c, text)
+	return err == nil && slices.Equal(findEscapableStrings(decoded), affected)
+}
+
+// findEscapableStrings returns the strings in v that escapeString changes, in sorted order.
+func findEscapableStrings(v any) (found []string) {
+	mapStrings(v, func(s string) string {
+		if strings.ContainsRune(s, utf8.RuneError) { // also matches an invalid byte
+			found = append(found, s)
+		}
+		return s
+	})
+	slices.Sort(found)
+	return found
+}
+
+// escapeString writes each invalid byte, and each byte of U+FFFD, as U+FFFD and two hexadecimal digits.
+func escapeString(s string) string {
+	var escaped []byte
+	for {
+		i := strings.IndexRune(s, utf8.RuneError)
+		if i < 0 {
+			return string(escaped) + s
+		}
+		escaped = fmt.Appendf(escaped, "%s%s%02x", s[:i], replacementCharacter, s[i])
+		s = s[i+1:]
+	}
+}
+
+// unescapeString reverses escapeString.
+func unescapeString(s string) string {
+	const digits = 2
+	var unescaped []byte
+	for rest := s; ; {
+		before, after, _ := strings.Cut(rest, replacementCharacter)
+		if len(after) < digits {
+			return string(unescaped) + rest
+		}
+		b, err := hex.DecodeString(after[:digits])
+		if err != nil { // a marshaler has produced s, so it was not escaped
+			return s
+		}
+		unescaped = append(unescaped, before...)
+		unescaped = append(unescaped, b...)
+		rest = after[digits:]
+	}
+}
