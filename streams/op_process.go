@@ -93,11 +93,15 @@ func (c *ProcessorContext[K, V]) Forward(r Record[K, V]) {
 	if c.out.Timestamp == 0 {
 		c.out.Timestamp = c.timestamp
 	}
-	if c.out.Timestamp < c.timestamp && c.node.keepsTimestamps {
-		c.task.Fail(c.node.name, loweredTimestampError(c.timestamp, c.out.Timestamp))
-		return
+	if c.node.keepsTimestamps {
+		if err := checkKeptTimestamp(c.timestamp, c.out.Timestamp, c.initialized); err != nil {
+			c.task.Fail(c.node.name, err)
+			return
+		}
 	}
-	c.retiming.Observe(c.timestamp, c.out.Timestamp)
+	if c.initialized { // a record from Init does not show what the processor does with its input
+		c.retiming.Observe(c.timestamp, c.out.Timestamp)
+	}
 	if c.fixedKey {
 		if !c.inProcess {
 			c.task.Fail(c.node.name,
@@ -109,9 +113,18 @@ func (c *ProcessorContext[K, V]) Forward(r Record[K, V]) {
 	c.next(&c.out)
 }
 
-func loweredTimestampError(from, to moldau.Timestamp) error {
-	return fmt.Errorf("a processor with KeepsTimestamps has lowered a timestamp from %d to %d, so the record "+
-		"could be late: keep the timestamp, or remove the option", from, to)
+// checkKeptTimestamp enforces KeepsTimestamps. Init runs whenever the task opens, and the watermark may
+// have passed any timestamp by then.
+func checkKeptTimestamp(from, to moldau.Timestamp, isInitialized bool) error {
+	if !isInitialized {
+		return errors.New("a processor with KeepsTimestamps has forwarded a record in Init, so the record " +
+			"could be late: forward it from a timer, or remove the option")
+	}
+	if to < from {
+		return fmt.Errorf("a processor with KeepsTimestamps has lowered a timestamp from %d to %d, so the record "+
+			"could be late: keep the timestamp, or remove the option", from, to)
+	}
+	return nil
 }
 
 // Context returns a context for calls to other services. It is canceled before Close, or

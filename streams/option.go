@@ -222,7 +222,7 @@ func WithStores(stores ...AnyStore) ProcessOption {
 
 // KeepsTimestamps declares that a processor never forwards a record with an earlier timestamp than that
 // of the record or timer which it is handling. If it tries to, that record or timer fails; see
-// Config.OnFailure.
+// Config.OnFailure. Its Init method has no timestamp to keep, and must not forward.
 //
 // The watermark then passes the processor as it passes a Filter. Without this option, downstream event
 // time advances only with the records that arrive there, until the processor has forwarded its first

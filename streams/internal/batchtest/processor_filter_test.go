@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/serde"
 )
@@ -123,4 +124,47 @@ func TestProcessorThatKeepsTimestampsCannotLowerOne(t *testing.T) {
 	if !strings.Contains(fmt.Sprint(err), "KeepsTimestamps") {
 		t.Errorf("got the error %v, want one that names the option", err)
 	}
+}
+
+func forwardInInit(c *textContext) error {
+	c.Forward(textRecord{Key: "start", Value: "start"})
+	return nil
+}
+
+func TestProcessorThatKeepsTimestampsCannotForwardInInit(t *testing.T) {
+	t.Parallel()
+	b := streams.NewBuilder()
+	p := textProcessor{init: forwardInInit}
+	p.addTo(textSource(b, "in"), streams.KeepsTimestamps()).ForEach(func(string, string) {
+		t.Error("the record was forwarded")
+	})
+	r := newTextRun(t, 1)
+	r.start(1, build(t, b).Plan(), textConfig())
+	i := r.instances[0]
+	err := i.runner.RunUntilIdle(i.now())
+	if !strings.Contains(fmt.Sprint(err), "KeepsTimestamps") {
+		t.Errorf("got the error %v, want one that names the option", err)
+	}
+}
+
+// The processor is silent for a while, and then forwards a record with an earlier timestamp.
+func TestForwardInInitDoesNotLetTheWatermarkPass(t *testing.T) {
+	t.Parallel()
+	lower := func(c *textContext, r textRecord) error {
+		if r.Value == "rare" {
+			r.Timestamp = moldau.Timestamp(minute(1).UnixMilli())
+			c.Forward(r)
+		}
+		return nil
+	}
+	b := streams.NewBuilder()
+	lowered := textProcessor{init: forwardInInit, process: lower}.addTo(textSource(b, "in"))
+	writeFinalCounts(byKey(lowered.WithKeySerde(serde.String).WithValueSerde(serde.String)))
+	r := newTextRun(t, 1)
+	r.start(1, build(t, b).Plan(), textConfig())
+	r.putMinutes(5, 6, 7)
+	r.advance(idleTimeout)
+	r.put("in", 0, minute(8), "rare")
+	r.settle()
+	r.expectLate(0)
 }
