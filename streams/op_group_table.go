@@ -184,13 +184,13 @@ func aggregateTable[K, V, A any](
 	t.materialize()                              // adds the store to the topology
 	t.out.node.learnsExpiryFromTombstones = true // if the grouped table has a time to live
 	t.out.node.regroupsRows = true
-	openMembers := offerExpiryTracking(g, &t, subtract)
+	openRemainders := offerExpiryTracking(g, &t, add, subtract)
 	repartitioned.addChild(t.out.node, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
 		writer := t.openWriter(task, o)
-		members := openMembers(task)
+		remainders := openRemainders(task)
 		change := taskMemberChange(task, t.store)
-		if members != nil {
-			warnOfUntrackedRows(task, t.store, members.spec)
+		if remainders != nil {
+			warnOfUntrackedRows(task, t.store, remainders.members.spec)
 		}
 		return func(r *Record[K, Change[V]]) {
 			headers, internal := cutInternalHeaders(r.Headers)
@@ -209,13 +209,13 @@ func aggregateTable[K, V, A any](
 			if old := r.Value.Old; old.ok && agg.ok {
 				agg = subtract(r.Key, old.value, agg)
 			}
+			isNewAggregate := !agg.ok
 			if updated := r.Value.New; updated.ok {
 				agg = add(r.Key, updated.value, agg)
 			}
 			*change = memberChange{isExpiry: internal.deletedRowExpiry.ok}
-			// A change that was sent before the topology had a lookup has no row key.
-			if members != nil && internal.rowKey.ok {
-				removed, err := members.apply(string(internal.rowKey.value), r)
+			if remainders != nil {
+				removed, err := remainders.apply(r, internal.rowKey, isNewAggregate)
 				if err != nil {
 					task.Fail(t.out.node.name, err)
 					return
@@ -242,18 +242,28 @@ func warnOfMissingGroup(s *taskrunner.Store) {
 // offerExpiryTracking matters if the rows of g have a time to live. A lookup in t, their
 // aggregation, must then leave out the rows that have expired by its timestamp, even if their
 // tombstones have not arrived. For that, Build can add a store with the rows of each group by
-// timestamp. The returned function opens that store, or returns nil if Build has not added it.
+// timestamp. The returned function opens that store with its remainders, or returns nil if Build has
+// not added it.
 func offerExpiryTracking[K, V, A any](
-	g GroupedTable[K, V], t *Table[K, A], subtract func(K, V, Opt[A]) Opt[A],
-) func(*taskrunner.Task) *groupMembers[K, V] {
+	g GroupedTable[K, V], t *Table[K, A], add, subtract func(K, V, Opt[A]) Opt[A],
+) func(*taskrunner.Task) *groupRemainders[K, V, A] {
 	n := t.out.node
 	values := serdeOrDefault(g.b, g.values)
 	var spec *storeSpec
-	open := func(task *taskrunner.Task) *groupMembers[K, V] {
+	open := func(task *taskrunner.Task) *groupRemainders[K, V, A] {
 		if spec == nil {
 			return nil
 		}
-		return openGroupMembers(task, n, spec, t.keys, values, g.ttl)
+		return taskrunner.Once(task, groupRemaindersKey{spec}, func() *groupRemainders[K, V, A] {
+			return &groupRemainders[K, V, A]{
+				members:       openGroupMembers(task, n, spec, t.keys, values, g.ttl),
+				add:           add,
+				subtract:      subtract,
+				copyAggregate: copier[A](),
+				aggregates:    bindForInProcessUse(*t.values),
+				byGroup:       make(map[string]groupRemainder[A]),
+			}
+		})
 	}
 	if g.ttl.length == 0 {
 		return open
@@ -271,33 +281,14 @@ func offerExpiryTracking[K, V, A any](
 			*g.isLookedUp = true
 		}
 	}
-	copyAggregate := copier[A]()
-	t.openSubtraction = func(task *taskrunner.Task) expiredSubtraction[K, A] {
-		members := open(task)
-		return func(group K, stored A, now moldau.Timestamp, removed []string) (Opt[A], error) {
-			expired, err := members.expiredBy(group, now, removed)
-			if len(expired) == 0 {
-				return Some(stored), err
-			}
-			agg := Some(copyAggregate(stored))
-			for _, value := range expired {
-				if agg.ok {
-					agg = subtract(group, value, agg)
-				}
-			}
-			return agg, err
-		}
-	}
+	t.openSubtraction = func(task *taskrunner.Task) expiredSubtraction[K, A] { return open(task).lookUpEarlier }
 	t.lookupSupplier = withoutExpired(*t, func(task *taskrunner.Task) rowWithoutExpired[K, A] {
-		subtractExpired := t.openSubtraction(task)
-		return func(group K, stored A, now moldau.Timestamp) (Opt[A], error) {
-			return subtractExpired(group, stored, now, nil /* removed */)
-		}
+		return open(task).lookUp
 	})
 	return open
 }
 
-// expiredSubtraction is like rowWithoutExpired for a current or earlier aggregate of a group. removed
+// expiredSubtraction is like rowWithoutExpired for an earlier aggregate of a group. removed
 // has the encoded values of its expired rows that have left the groupMembers since.
 type expiredSubtraction[K, A any] = func(group K, stored A, now moldau.Timestamp, removed []string) (Opt[A], error)
 

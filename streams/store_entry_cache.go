@@ -48,7 +48,7 @@ type entryCache[K, V any] struct {
 	// sorted holds the first len(sorted) slots of dirty in key order, for range scans.
 	sorted        []int32
 	clockHand     int    // the slot that eviction has examined last
-	size          int    // estimated bytes of all entries, their headers and any rankingHeads
+	size          int    // estimated bytes of all entries, their headers, and any rankingHeads or groupRemainders
 	entryOverhead int    // fixed bytes per entry
 	maxSize       int    // limit on size, enforced after a commit
 	key           []byte // scratch

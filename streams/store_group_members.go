@@ -2,7 +2,6 @@ package streams
 
 import (
 	"encoding/binary"
-	"slices"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/saturate"
@@ -93,30 +92,21 @@ func (m *groupMembers[K, V]) apply(rowKey string, r *Record[K, Change[V]]) (remo
 	return removed, err
 }
 
-// expiredBy returns the values of the rows of a group that have expired at the time now, the oldest
-// first. They follow the decoded values of removed.
-func (m *groupMembers[K, V]) expiredBy(group K, now moldau.Timestamp, removed []string) (values []V, err error) {
-	_, timestamps, err := m.prefixes(group)
-	if err != nil {
-		return nil, err
-	}
-	expired, err := valuesUntil(m.cache, timestamps, now-m.ttl.length)
-	if err != nil {
-		return nil, err
-	}
-	for _, encoded := range slices.Concat(removed, expired) {
-		value, err := m.values.Decode([]byte(encoded))
-		if err != nil {
-			return nil, m.cache.store.DecodeError(err)
-		}
-		values = append(values, value)
-	}
-	return values, nil
+// expiredBetween returns the encoded values of a group's rows whose expiry is in (after, last], the
+// oldest first. prefix is that of the group's byTimestamp entries.
+func (m *groupMembers[K, V]) expiredBetween(prefix string, after, last moldau.Timestamp) ([]string, error) {
+	return valuesBetween(m.cache, prefix, after-m.ttl.length+1, last-m.ttl.length)
 }
 
-// valuesUntil returns the values whose keys start with prefix and the expiryPrefix of a time up to last.
-func valuesUntil(cache *entryCache[string, string], prefix string, last moldau.Timestamp) (values []string, err error) {
-	keys := rawRange{low: []byte(prefix), high: []byte(prefix + expiryPrefix(saturate.Add(last, 1)))}
+// valuesBetween returns the values whose keys start with prefix and the expiryPrefix of a time in
+// [first, last].
+func valuesBetween(
+	cache *entryCache[string, string], prefix string, first, last moldau.Timestamp,
+) (values []string, err error) {
+	keys := rawRange{
+		low:  []byte(prefix + expiryPrefix(first)),
+		high: []byte(prefix + expiryPrefix(saturate.Add(last, 1))),
+	}
 	cache.scan(keys, func(entry KeyValue[string, string], scanErr error) bool {
 		err = scanErr
 		values = append(values, entry.Value)

@@ -72,5 +72,5 @@ func (p *pendingUpdates) lowerTimes(group []byte, queue updateRange, at moldau.T
 // removedMembers returns the encoded values of the members of a group that have expired by the time
 // now, and whose tombstones are pending.
 func (p *pendingUpdates) removedMembers(group []byte, now moldau.Timestamp) ([]string, error) {
-	return valuesUntil(p.cache, memberPrefix(group), now)
+	return valuesBetween(p.cache, memberPrefix(group), 0 /* first */, now)
 }
