@@ -18,6 +18,8 @@ type lateReads struct {
 	lookup activeLookup
 	// scan is set while a processor scans a table, except while it handles a row.
 	scan activeLookup
+	// scanned is set from the moment that scan has finished with a key-value store until it ends.
+	scanned Opt[scannedRange]
 	// isCheckingSuppression is set while a lookup behind Suppress checks the table before that.
 	isCheckingSuppression bool
 	// viewTime is set while a join reads a table that is ahead of it, through a view that hides the

@@ -32,6 +32,8 @@ type lookupOrder struct {
 	evictedLookup   moldau.Timestamp // the highest one of a key that is no longer cached
 	evictedDeletion moldau.Timestamp // likewise
 	highestScan     moldau.Timestamp // the highest lookup that may have read any key
+
+	recentScans []scannedRange // those that highestScan does not cover, the oldest first
 }
 
 // lookupOrderKey is the key under which a task holds the lookupOrder of a store.
@@ -77,9 +79,9 @@ func (o *lookupOrder) recordLookup(lookedUpAt *moldau.Timestamp, ts moldau.Times
 
 // checkUpdate counts an update at ts as late if a lookup has missed it. lookedUpAt is the highest
 // lookup of its key. Equal timestamps have no defined order.
-func (o *lookupOrder) checkUpdate(ts, lookedUpAt moldau.Timestamp) {
+func (o *lookupOrder) checkUpdate(rawKey string, ts, lookedUpAt moldau.Timestamp) {
 	o.late.raiseBound(o.highestUpdate, ts)
-	if ts < max(lookedUpAt, o.highestScan) {
+	if ts < max(lookedUpAt, o.highestScan) || o.wasScannedAfter(rawKey, ts) {
 		o.late.countUpdateOutOfOrder(o.table)
 	}
 }
@@ -139,7 +141,7 @@ func (c *entryCache[K, V]) checkUpdateOrder(entry *cacheEntry[K, V], ts moldau.T
 	if c.stragglers != nil && c.stragglers.hasShownCurrentRecord(lookedUpAt) {
 		lookedUpAt = moldau.NoTimestamp
 	}
-	c.order.checkUpdate(ts, lookedUpAt)
+	c.order.checkUpdate(entry.rawKey, ts, lookedUpAt)
 }
 
 // forgetOrder moves the times of an entry that leaves the cache into the bounds.
@@ -256,7 +258,7 @@ func withWindowOrderCheck[K, V any](
 			return aggregate
 		}
 		return func(r *Record[K, V]) {
-			order.checkUpdate(r.Timestamp, order.evictedLookup)
+			order.checkUpdate("" /* rawKey */, r.Timestamp, order.evictedLookup) // windows are not checked by key
 			aggregate(r)
 		}
 	}

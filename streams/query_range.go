@@ -89,8 +89,15 @@ func (c *entryCache[K, V]) scanAt(at moldau.Timestamp, keys rawRange, yield time
 		time:    at,
 		yield:   yield,
 	}
+	isLookup := c.order != nil && c.order.late.scan.reader != nil
+	if isLookup {
+		s.passed = scannedRange{low: string(keys.low), end: string(keys.high)}
+	}
 	if err := s.run(keys); err != nil && !s.isStopped {
 		yield(KeyValue[K, V]{}, moldau.NoTimestamp, err)
+	}
+	if isLookup {
+		c.order.late.scanned = Some(s.passed)
 	}
 }
 
@@ -103,7 +110,8 @@ type cacheScan[K, V any] struct {
 	time      moldau.Timestamp // entries that have expired by this time are skipped
 	isDelayed bool             // it yields the rows as they were at that time; see replacedRows
 	yield     timedYield[K, V]
-	isStopped bool // by yield
+	isStopped bool         // by yield
+	passed    scannedRange // valid only for a lookup
 }
 
 func (s *cacheScan[K, V]) run(keys rawRange) error {
@@ -168,7 +176,7 @@ func (s *cacheScan[K, V]) yieldChangedWhile(isNext func(rawKey string) bool) err
 
 func (s *cacheScan[K, V]) yieldStored(key, value []byte, ts moldau.Timestamp) (err error) {
 	entry := cacheEntry[K, V]{time: ts, present: true}
-	if s.isDelayed {
+	if s.cache.order != nil {
 		entry.rawKey = string(key)
 	}
 	if entry.key, err = s.cache.keys.Decode(key); err != nil {
@@ -184,11 +192,16 @@ func (s *cacheScan[K, V]) yieldEntry(entry *cacheEntry[K, V]) (err error) {
 	entry.referenced = true // recently used, for eviction
 	row := Opt[V]{entry.value, entry.present}
 	ts := entry.time
+	rawKey := entry.rawKey // yield may move the entry
+	s.passed.lastChange = max(s.passed.lastChange, ts)
 	if s.isDelayed && entry.mayHaveHadOtherRowAt(s.time) {
 		row, ts, err = s.cache.replacedRow(entry.rawKey, s.time)
 	}
 	if row.ok && !s.cache.timeToLive.hasExpired(ts, s.time) {
 		s.isStopped = !s.yield(KeyValue[K, V]{entry.key, row.value}, ts, nil)
+	}
+	if s.isStopped && s.cache.order != nil {
+		s.passed.stopAt(rawKey, s.reverse)
 	}
 	return err
 }

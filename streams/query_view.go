@@ -36,6 +36,7 @@ type TableView[K, V any] struct {
 	readTime         *moldau.Timestamp // of the task
 	late             *lateReads
 	order            tableOrder
+	readsOneStore    bool // a scan of the table is a single scan of a store
 	suppressions     tableSuppressions
 	checkWindowOrder func(K)
 	check            func(K) error // nil if the keys of lookups are not checked
@@ -69,6 +70,7 @@ func (t Table[K, V]) Open(c AnyContext) *TableView[K, V] {
 		readTime:         readTime,
 		late:             late,
 		order:            t.openOrder(task),
+		readsOneStore:    len(t.backingStores()) == 1,
 		suppressions:     t.openSuppressions(task),
 		checkWindowOrder: t.openWindowOrderCheck(task),
 		check:            openLookupCheck[K](task, processor, t.out.node, store.name),
@@ -157,6 +159,7 @@ func (v *TableView[K, V]) scan(keys keyRange[K]) iter.Seq2[KeyValue[K, V], error
 func (v *TableView[K, V]) beginScan() {
 	v.beginRead()
 	v.late.scan = v.late.lookup
+	v.late.scanned = None[scannedRange]() // an enclosing scan of several stores may have set it
 	v.late.endLookup()
 }
 
@@ -178,7 +181,13 @@ func (v *TableView[K, V]) resumingScan(yield func(KeyValue[K, V], error) bool) f
 func (v *TableView[K, V]) endScan() {
 	v.late.scan = activeLookup{}
 	v.beginRead()
-	v.order.checkScan()
+	scanned, hasRange := v.late.scanned.Get()
+	v.late.scanned = None[scannedRange]()
+	if hasRange && v.readsOneStore && len(v.order) == 1 {
+		v.order[0].checkRange(scanned)
+	} else {
+		v.order.checkScan()
+	}
 	v.suppressions.checkScan()
 	v.late.endLookup()
 }
