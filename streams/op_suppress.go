@@ -580,3 +580,6 @@ func (s *suppressBuffer[K, V]) Committed() {
 	s.cache.Committed()
 	s.expiry.Committed()
 }
+
+// CachedBytes implements taskrunner.StoreCache.
+func (s *suppressBuffer[K, V]) CachedBytes() int { return s.cache.size + s.expiry.size }

@@ -521,6 +521,9 @@ func (c *entryCache[K, V]) Committed() {
 	c.evictToSize(c.store.CacheLimit(c.size))
 }
 
+// CachedBytes implements taskrunner.StoreCache.
+func (c *entryCache[K, V]) CachedBytes() int { return c.size }
+
 // markClean records that the store has the modified entries, and drops the deleted ones that no
 // lookupOrder needs.
 func (c *entryCache[K, V]) markClean() {

@@ -161,6 +161,9 @@ func (e *expiryIndex) Committed() {
 	}
 }
 
+// CachedBytes implements taskrunner.StoreCache.
+func (e *expiryIndex) CachedBytes() int { return e.size }
+
 // expiryHeap is a min-heap of expiry keys. It implements heap.Interface.
 type expiryHeap []string
 

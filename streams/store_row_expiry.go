@@ -234,6 +234,9 @@ func (e *rowExpiry[K, V]) Committed() {
 	e.index.Committed()
 }
 
+// CachedBytes implements taskrunner.StoreCache.
+func (e *rowExpiry[K, V]) CachedBytes() int { return e.index.size }
+
 // remove deletes an entry without emitting anything. The cache must not emit at commit.
 func (c *entryCache[K, V]) remove(entry *cacheEntry[K, V]) {
 	var none V

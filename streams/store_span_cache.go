@@ -512,6 +512,9 @@ func (s *spanCache[K, V]) Committed() {
 	}
 }
 
+// CachedBytes implements taskrunner.StoreCache.
+func (s *spanCache[K, V]) CachedBytes() int { return s.memBytes + s.expiry.size }
+
 // sweep advances the CLOCK hand by at least minSteps keys and drops their expired spans. It
 // continues, evicting unreferenced keys, until the cache fits its limit or the hand has gone around
 // twice.

@@ -135,6 +135,9 @@ func (u *unmatchedStore) Committed() {
 	u.expiry.Committed()
 }
 
+// CachedBytes implements taskrunner.StoreCache.
+func (u *unmatchedStore) CachedBytes() int { return u.size + u.expiry.size }
+
 // valueListSerde encodes a list of values in the format of Kafka's ListSerializer.
 type valueListSerde struct{}
 

@@ -250,6 +250,9 @@ func (c *windowCache[K, V]) Committed() {
 	c.evict()
 }
 
+// CachedBytes implements taskrunner.StoreCache.
+func (c *windowCache[K, V]) CachedBytes() int { return c.memBytes }
+
 // evict shrinks the windows in turn, each by at most half, until all fit in the cache.
 func (c *windowCache[K, V]) evict() {
 	for limit := c.store.CacheBytes(); c.memBytes > limit; {

@@ -68,6 +68,8 @@ type Manager struct {
 
 	// The changelog records that restores and standbys have applied.
 	RestoredRecords, StandbyRecords atomic.Int64
+	// CachedBytes estimates the memory of the caches of all open stores.
+	CachedBytes atomic.Int64
 
 	mu struct {
 		sync.Mutex

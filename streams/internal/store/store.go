@@ -78,10 +78,11 @@ type Store struct {
 	// hasSoughtFutureRows limits CopyFutureRows to one scan for each call of NextPurgeOffset.
 	hasSoughtFutureRows bool
 
-	loan   cacheLoan // the cache memory that the store lends to other stores
-	writes int       // to choose the values whose round trip through the serde is checked
-	key    []byte    // scratch
-	value  []byte    // scratch
+	loan        cacheLoan // the cache memory that the store lends to other stores
+	cachedBytes int       // its part of Manager.CachedBytes
+	writes      int       // to choose the values whose round trip through the serde is checked
+	key         []byte    // scratch
+	value       []byte    // scratch
 }
 
 // ChangelogTopic returns the name of the store's changelog, whether or not logging is enabled.
@@ -93,6 +94,12 @@ func (s *Store) CacheBytes() int { return s.manager.caches.perStore() }
 // CacheLimit is like CacheBytes for a cache that reports its size, in bytes, after every commit. It
 // adds a part of the memory that other such caches do not use.
 func (s *Store) CacheLimit(used int) int { return s.manager.caches.limitFor(&s.loan, used) }
+
+// AddCachedBytes reports a change in the size of a cache of the store. Close reverts all changes.
+func (s *Store) AddCachedBytes(bytes int) {
+	s.cachedBytes += bytes
+	s.manager.CachedBytes.Add(int64(bytes))
+}
 
 // RequestCommit makes the worker commit without waiting for the commit interval.
 func (s *Store) RequestCommit() { s.pending.commitRequested = true }
@@ -144,6 +151,7 @@ func (s *Store) Open(pending *Pending, p *producer.Producer) {
 func (s *Store) Close() {
 	s.manager.caches.openStores.Add(-1)
 	s.manager.caches.setLoan(&s.loan, 0)
+	s.AddCachedBytes(-s.cachedBytes)
 }
 
 // AdvancePosition adds the store's new position to the pending batch, once the transaction has

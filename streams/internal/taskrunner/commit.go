@@ -130,9 +130,7 @@ func (w *Worker) commit() error {
 		return err
 	}
 	for _, t := range w.tasks {
-		for _, cache := range t.caches {
-			cache.Committed()
-		}
+		t.markCachesCommitted()
 		for _, in := range t.inputs {
 			in.queue.committed.Store(int64(in.position))
 			in.queue.time.Store(int64(in.time))

@@ -216,3 +216,6 @@ func (c *stateCauses) Save() error {
 }
 
 func (c *stateCauses) Committed() {}
+
+// CachedBytes is 0, because only uncommitted entries are cached.
+func (c *stateCauses) CachedBytes() int { return 0 }

@@ -123,6 +123,8 @@ func (s *stats) collect(all *metrics) {
 func collectStores(all *metrics, stores *store.Manager) {
 	all.counter("restored_records_total", "Records restored from changelogs.", &stores.RestoredRecords)
 	all.counter("standby_records_total", "Changelog records that standby tasks have applied.", &stores.StandbyRecords)
+	all.gauge("cache_bytes", "Estimated memory of the store caches after their last commit.",
+		float64(stores.CachedBytes.Load()))
 	remaining := stores.RestoresRemaining()
 	for _, p := range sortedPartitions(remaining) {
 		all.gauge("restore_remaining_records", "Changelog records that remain to be restored.", float64(remaining[p]),

@@ -286,6 +286,9 @@ func (b *sortBuffer) Committed() {
 	b.oldestAdded = maxTimestamp
 }
 
+// CachedBytes is 0, because the buffer only reads ahead. It has the metric sort_buffer_records.
+func (b *sortBuffer) CachedBytes() int { return 0 }
+
 var errInvalidSortRow = errors.New("the row is not a buffered input record")
 
 // encodeSortedRecord returns the timestamp that r has in its topic, as a varint, and then a field for

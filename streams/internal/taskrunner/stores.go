@@ -17,6 +17,8 @@ type StoreCache interface {
 	Save() error
 	// Committed is called once the saved entries are committed.
 	Committed()
+	// CachedBytes estimates the memory that the cache holds after Committed.
+	CachedBytes() int
 }
 
 func (i *Instance) newStoreManager() *store.Manager {

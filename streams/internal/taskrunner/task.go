@@ -150,6 +150,7 @@ type registeredCache struct {
 	store *Store
 	task  *Task
 	order int
+	bytes int // its CachedBytes after the last commit
 }
 
 // RegisterCache registers the single cache of store s. An upstream cache must have a lower order
@@ -159,6 +160,17 @@ type registeredCache struct {
 func (t *Task) RegisterCache(order int, s *Store, cache StoreCache) {
 	t.caches = append(t.caches, registeredCache{StoreCache: cache, store: s, task: t, order: order})
 	t.worker.caches = nil // the next commit collects them again
+}
+
+// markCachesCommitted tells the caches of a commit, and updates the metric of their size.
+func (t *Task) markCachesCommitted() {
+	for n := range t.caches {
+		cache := &t.caches[n]
+		cache.Committed()
+		bytes := cache.CachedBytes()
+		cache.store.AddCachedBytes(bytes - cache.bytes)
+		cache.bytes = bytes
+	}
 }
 
 // closer is an operator's callback for when the task closes.
