@@ -35,6 +35,24 @@ func TestLaggingUpdateOfASuppressedTableIsNotLate(t *testing.T) {
 	}
 }
 
+// The first change of a is due at 300, ahead of the watermark. The limit then empties its place in the buffer.
+func TestUpdateThatMissesAChangeOfAFullSuppressionIsCounted(t *testing.T) {
+	t.Parallel()
+	r := newTextRun(t, 1)
+	r.createTopic("ahead", 1)
+	b := streams.NewBuilder()
+	lagging := streams.Source(b, "in", serde.String, serde.Int64)
+	ahead := streams.Source(b, "ahead", serde.String, serde.Int64)
+	rows := lagging.Merge(ahead).ToTable().Suppress(millis(100), streams.MaxRecords(1))
+	enrich(streams.Source(b, "other", serde.String, serde.Int64), rows).To("out")
+	r.start(1, build(t, b).Plan(), textConfig())
+	r.sendEach("in", rowOf("c", 10))
+	r.sendEach("ahead", versionOfA(200), versionOfA(400), rowOf("b", 402))
+	r.expectLate(0)
+	r.sendEach("in", versionOfA(250))
+	r.expectLate(1)
+}
+
 // The change of a is due at 110, and that of b at 300. Both have been emitted.
 func TestOrderBehindSuppressIsCheckedByKey(t *testing.T) {
 	t.Parallel()
