@@ -4,6 +4,7 @@ import (
 	"iter"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -34,7 +35,7 @@ type progressSnapshot struct {
 	deadLetters      deadLetterProgress          // zero unless Instance.deadLetterSink is set
 	upstream         map[string]upstreamProgress // of other applications that write our input
 	writers          map[string]topicWriters     // by input topic, if applications may write it
-	highestEntries   map[int]entries             // by sub-topology, the maximum of each metadata entry
+	highestEntries   func() map[int]entries      // by sub-topology, the maximum of each metadata entry
 	sorts            map[int]sortProgress        // by Flow.Group
 	cuts             []cutProgress               // newest first
 	// sortedBounds is nil unless the input is sorted. Unlike those of a cut, its bounds hold for all records.
@@ -88,11 +89,11 @@ func (p partitionProgress) hasEnd() bool { return p.HighWatermark != maxOffset }
 func newProgressSnapshot(now time.Time, sources []trackedSource, offsets []committedOffset,
 	bounds []cluster.Bounds) *progressSnapshot {
 	s := &progressSnapshot{
-		at:             now,
-		sources:        sources,
-		partitions:     make(map[moldau.TopicPartition]partitionProgress, len(bounds)),
-		highestEntries: make(map[int]entries),
+		at:         now,
+		sources:    sources,
+		partitions: make(map[moldau.TopicPartition]partitionProgress, len(bounds)),
 	}
+	s.highestEntries = sync.OnceValue(s.findHighestEntries) // most topologies never ask
 	for _, b := range bounds {
 		s.partitions[b.TopicPartition] = partitionProgress{
 			Bounds:        b,
@@ -113,18 +114,23 @@ func newProgressSnapshot(now time.Time, sources []trackedSource, offsets []commi
 		p.predatesLanes = !o.hasProgress && o.time != moldau.NoTimestamp
 		s.partitions[o.TopicPartition] = p
 	}
-	for _, source := range sources {
-		if s.highestEntries[source.sub] == nil {
-			s.highestEntries[source.sub] = make(entries)
+	return s
+}
+
+func (s *progressSnapshot) findHighestEntries() map[int]entries {
+	bySub := make(map[int]entries)
+	for _, source := range s.sources {
+		if bySub[source.sub] == nil {
+			bySub[source.sub] = make(entries)
 		}
-		highest := s.highestEntries[source.sub]
+		highest := bySub[source.sub]
 		for _, p := range source.partitions {
 			for name, at := range s.partitions[p].entries {
 				highest[name] = max(highest.get(name), at)
 			}
 		}
 	}
-	return s
+	return bySub
 }
 
 // hasSameProgress reports whether no task has committed anything new between two snapshots.

@@ -43,7 +43,7 @@ func (t *Task) keepsTimestamps(node string, s *progressSnapshot) bool {
 	if own := t.metadata[name]; own != nil {
 		state = *own
 	}
-	for sub := range s.highestEntries {
+	for sub := range s.highestEntries() {
 		state = max(state, s.highestEntry(sub, name))
 	}
 	return state == keptTimestamps

@@ -62,7 +62,11 @@ func (p *Plan) topologyVersionAfter(offsets []committedOffset, partitions int) t
 	var text []byte
 	for _, sub := range p.Subs {
 		for _, source := range sub.Sources {
-			text = fmt.Appendln(text, source.Topic, source.Pattern)
+			pattern := "<nil>" // fmt would print the same, but only by recovering from a panic
+			if source.Pattern != nil {
+				pattern = source.Pattern.String()
+			}
+			text = fmt.Appendln(text, source.Topic, pattern)
 		}
 		for _, sink := range sub.WatermarkSinks {
 			text = fmt.Appendln(text, sink.ID)

@@ -364,5 +364,5 @@ func (in *Input) writerWatermarkIn(s *progressSnapshot) moldau.Timestamp {
 
 // highestEntry returns the highest value that a task of a sub-topology has committed under name.
 func (s *progressSnapshot) highestEntry(sub int, name string) moldau.Timestamp {
-	return s.highestEntries[sub].get(name)
+	return s.highestEntries()[sub].get(name)
 }
