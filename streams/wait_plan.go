@@ -191,12 +191,16 @@ func (g *flowGraph) affectedByOrder(a, b *node) []*node {
 	return pair
 }
 
-// isLookedUpAsStored reports whether a lookup reads table itself, instead of computing its row from the
-// views of the tables that it derives from.
+// isLookedUpAsStored reports whether a lookup reads table itself or a view of it, instead of computing
+// its row from the views of the tables that it derives from.
 func (g *flowGraph) isLookedUpAsStored(table *node) bool {
+	isViewOfTable := func(view *storeSpec) bool { return view.auxiliaryOf == table }
 	return table.isTable && slices.ContainsFunc(g.nodes, func(n *node) bool {
-		combinesViews := n.readsDerivedTable && len(n.viewStores) > 0
-		return !combinesViews && slices.Contains(g.tablesLookedUpBy(n), table)
+		tables := g.tablesLookedUpBy(n)
+		if len(tables) > 0 && len(n.viewStores) > 0 {
+			return slices.ContainsFunc(n.viewStores, isViewOfTable)
+		}
+		return slices.Contains(tables, table)
 	})
 }
 

@@ -97,3 +97,19 @@ func TestLookupBehindATableDetourIsCountedAsLate(t *testing.T) {
 		})
 	}
 }
+
+// A view shows each update of its store, so the two sides of a join before it must stay in order.
+func TestViewBehindAJoinWithOwnGroups(t *testing.T) {
+	t.Parallel()
+	keepAll := func(string, int64) bool { return true }
+	in := newLoopInput(1, 200)
+	joined := in.joinWithGroups(in.table(0))
+	stored := joined.Filter(keepAll, streams.Materialized("stored"))
+	joined.Table = stored.Filter(keepAll)
+	r, _ := in.start(t, lookUp(in.stream(2, 5, 7), joined))
+	r.expectFewCommits(60)
+	r.expectLate(0)
+	if err := r.compare(true, r.read); err != nil {
+		t.Error(err)
+	}
+}
