@@ -69,34 +69,60 @@ func (b *Builder) checkSorts() {
 				"of the keys, as in Merge, SelectKey, SortByTime, GroupByKey, which also replaces Cogroup",
 				sort.name, lostAt.name)
 		}
-		sorted := g.downstream(sort)
-		for _, join := range filterNodes(g.nodes, g.isStreamTableJoin) {
-			delaysTable := sharesNode(sorted, g.tablesLookedUpBy(join))
-			delaysStream := slices.Contains(sorted, join)
-			needsCommonOrder := delaysTable && delaysStream && !join.buffersRecords
-			switch {
-			case needsCommonOrder && g.hasTopicBetween(sort, join):
-				b.addError("%s would find wrong rows, because each task of %s releases its records at its own "+
-					"pace, and some are then repartitioned: use Builder.SortInputs instead", join.name, sort.name)
-			case delaysTable == delaysStream:
-			case delaysTable && !join.buffersRecords:
-				b.addError("%s would miss the rows that %s still holds: make its table Versioned, and give the "+
-					"join a Grace", join.name, sort.name)
-			case delaysStream && !join.readsVersionedTable:
-				b.addError("%s would find later rows for the records that %s has held: make its table Versioned, "+
-					"or join before the sort", join.name, sort.name)
+		for _, reader := range g.nodes {
+			for _, table := range g.tablesLookedUpBy(reader) {
+				if cause := g.whyLookupIsWrong(sort, reader, table); cause != "" {
+					b.addError("%s %s", reader.name, cause)
+				}
 			}
 		}
 	}
 }
 
-// hasTopicBetween reports whether the records of sort pass an internal topic, and no further sort, on
-// their way to join or to its table.
-func (g *flowGraph) hasTopicBetween(sort, join *node) bool {
-	sorted := reachable(g.successorsUnlessSorted, sort.children...)
-	topics := filterNodes(sorted, func(n *node) bool { return n.hasInternalTopic })
-	interleaved := reachable(g.successorsUnlessSorted, topics...)
-	return slices.Contains(interleaved, join) || sharesNode(interleaved, g.tablesLookedUpBy(join))
+// whyLookupIsWrong returns why sort would make a join or a processor find wrong rows in table, or "".
+func (g *flowGraph) whyLookupIsWrong(sort, reader, table *node) string {
+	if reader.buffersRecords { // a join with Grace waits for its table, and reads its history
+		return ""
+	}
+	sorted := g.downstream(sort)
+	delaysTable := slices.Contains(sorted, table)
+	delaysStream := slices.Contains(sorted, reader)
+	switch {
+	case delaysTable && !delaysStream:
+		return "would miss the rows that " + sort.name + " still holds: use Builder.SortInputs instead, " +
+			"or a join with Grace and a Versioned table"
+	case delaysTable && hasUnsortedInput(reader, table):
+		return "would find wrong rows, because each task of " + sort.name + " releases its records at its own " +
+			"pace, and some are then repartitioned or meet other input: use Builder.SortInputs instead"
+	case delaysStream && !delaysTable && !g.mayTrailTable(reader, table):
+		return "would find later rows for the records that " + sort.name + " has held: make its table " +
+			"Versioned (and use GetAsOf in a processor), or look it up before the sort"
+	}
+	return ""
+}
+
+// hasUnsortedInput reports whether records reach one of the nodes from a topic without passing a sort.
+func hasUnsortedInput(nodes ...*node) bool {
+	parentsUnlessSorted := func(n *node) []*node {
+		if n.isSort() {
+			return nil
+		}
+		return n.parents
+	}
+	isSource := func(n *node) bool { return n.kind == sourceNode && !n.global }
+	return slices.ContainsFunc(reachable(parentsUnlessSorted, nodes...), isSource)
+}
+
+// mayTrailTable reports whether a sort may hold the records of reader while table moves on. Besides
+// versions, a processor reads replacedRows, which a table behind a sort does not keep.
+func (g *flowGraph) mayTrailTable(reader, table *node) bool {
+	if !reader.isUserProcessor {
+		return reader.readsVersionedTable
+	}
+	isVersioned := slices.ContainsFunc(reader.stores, func(s *storeSpec) bool {
+		return s.history != nil && len(usersOf(s, ancestorsInTask(table))) > 0
+	})
+	return isVersioned || !slices.ContainsFunc(reachable(g.predecessors, table), (*node).isSort)
 }
 
 // whereOrderIsLost returns a merge or an internal topic between sort and an operator that needs its order, or
