@@ -55,11 +55,11 @@ func (g *flowGraph) readerAheadOfJoin(side *node) *node {
 // canLookUpBehindDetour reports whether n is a lookup that finds the same rows in a table join if
 // side gets a detour. Without views, it then reads the rows that side has received.
 func (g *flowGraph) canLookUpBehindDetour(n, side *node) bool {
+	if n.letsTableRunAhead() {
+		return len(g.tablesLookedUpBy(n)) > 0
+	}
 	if !g.isStreamTableJoin(n) {
 		return false
-	}
-	if n.letsTableRunAhead() {
-		return true
 	}
 	// An update of the table must find its own row, but could enter the detour before that row.
 	isTableOfSide := func(a *node) bool { return a.isTable && slices.Contains(ancestorsInTask(side), a) }

@@ -160,6 +160,13 @@ func (d *rowDeletions) countIfLateRead(readTime moldau.Timestamp) {
 	}
 }
 
+// countIfLateViewRead is like countIfLateRead for a view that hides the deletions after viewTime.
+func (d *rowDeletions) countIfLateViewRead(readTime, viewTime moldau.Timestamp) {
+	if d != nil && readTime < viewTime-d.grace {
+		d.countIfLateRead(readTime)
+	}
+}
+
 // A GroupTable, TopN or foreign-key join receives its rows through a repartition topic, so its task
 // does not know how far they have been deleted. If it is looked up, the tombstone of each expired row
 // therefore has an expiryHeader. Its value is the time of the expiry, or 0 if the row's next update

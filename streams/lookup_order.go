@@ -178,6 +178,19 @@ func (t Table[K, V]) openOrder(task *taskrunner.Task) (all tableOrder) {
 // checkScan checks the current lookup, if any, as if it had read all keys.
 func (t tableOrder) checkScan() { t.checkScanUntil(math.MaxInt64) }
 
+// checkProcessorScan is like checkScan, but ignores the updates that the views of the processor hide.
+func (t tableOrder) checkProcessorScan(late *lateReads) {
+	if !late.isLookingUp() {
+		return
+	}
+	for _, view := range late.lookup.reader.viewStores {
+		visibleTime := *late.task.CommittedTime(view.name)
+		late.viewTime = Some(max(late.viewTime.value, visibleTime))
+	}
+	t.checkScan()
+	late.viewTime = None[moldau.Timestamp]()
+}
+
 // checkScanUntil is like checkScan for windows, which records after their end do not change.
 func (t tableOrder) checkScanUntil(end moldau.Timestamp) {
 	for _, o := range t {
@@ -217,8 +230,7 @@ func (t Table[K, V]) openWindowOrderCheck(task *taskrunner.Task) func(K) {
 // bounds the updates of the key that the view has shown since the task was opened.
 func (t Table[K, V]) openViewOrderCheck(task *taskrunner.Task) func(key K, visibleAt moldau.Timestamp) error {
 	order := t.openOrder(task)
-	readsOnlyItsCache := t.supplier == nil && t.lookupSupplier == nil && t.versions == nil
-	if !readsOnlyItsCache || len(order) == 0 {
+	if !t.readsOnlyItsCache() || len(order) == 0 {
 		return func(K, moldau.Timestamp) error {
 			order.checkScan()
 			return nil

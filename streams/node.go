@@ -33,6 +33,7 @@ type node struct {
 	// What the operator is and what it emits. Build plans the order of records from these
 	// properties.
 	stores           []*storeSpec
+	tableStores      []*storeSpec             // those of the stores that belong to the tables in joinedWith
 	onOpen           []func(*taskrunner.Task) // called before a processor is created
 	lateOutputs      []any                    // for each input, the *lateOutput that gets its late records
 	isTable          bool                     // emits table changes
@@ -99,13 +100,14 @@ type node struct {
 	// Its part in a delayedView, through which a join reads a table as it was before its latest
 	// updates. The table can then run ahead of the join. Each update sends a marker through a
 	// topic, and becomes visible to the join when that marker returns.
-	addView             func()       // lets the table of a join run ahead of it; nil for other nodes
-	viewStores          []*storeSpec // of the views of the stored tables that the join reads
-	readsDerivedTable   bool         // its table is derived, and it computes each row from the stored tables
-	readsVersionHistory bool         // it needs no view, because its versioned table keeps the history for it
-	emitsForMarkers     bool         // each marker of its view causes output, so none may be lost
-	recordsViewUpdates  bool         // it writes the updates of its parent to a delayedView
-	appliesViewMarkers  bool         // it applies the markers of a delayedView
+	addView             func()        // lets the tables that it reads run ahead of it; may be nil
+	storedTables        []storedTable // from which a join or a processor computes the rows that it reads
+	viewStores          []*storeSpec  // of the views of the stored tables that the join reads
+	readsDerivedTable   bool          // its table is derived, and it computes each row from the stored tables
+	readsVersionHistory bool          // it needs no view, because its versioned table keeps the history for it
+	emitsForMarkers     bool          // each marker of its view causes output, so none may be lost
+	recordsViewUpdates  bool          // it writes the updates of its parent to a delayedView
+	appliesViewMarkers  bool          // it applies the markers of a delayedView
 
 	// Its part in a detour, which sends the input of an operator through a topic to the same task.
 	// That is needed if the operator also gets repartitioned results of that input. Those can be

@@ -12,7 +12,7 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// delayedView lets a join read a table as it was before its latest updates.
+// delayedView lets a join or a processor read a table as it was before its latest updates.
 //
 // The records of some joins result from earlier records of the same task, and return through a
 // repartition topic. If each update of the table waited for them, it would take a commit. With a view,
@@ -216,10 +216,14 @@ func (v *delayedView[K, V]) open(task *taskrunner.Task) *taskView[K, V] {
 	// Only a table without a key-value store has a supplier, through which it is read. ToTable has
 	// such a store even if its keys are sessions.
 	hasKeyValueStore := v.table.supplier == nil
+	keyStore := store
+	if v.reader.isUserProcessor { // a scan compares the keys of both stores, so they need the same bytes
+		keyStore = task.Store(v.table.store.name)
+	}
 	return &taskView[K, V]{
 		task:          task,
 		pending:       openPendingUpdates(task, v.store, v.reader),
-		keys:          bindForStoreKeys(store, v.table.keys),
+		keys:          bindForStoreKeys(keyStore, v.table.keys),
 		values:        bindForStoreValues(store, *v.table.values),
 		sessions:      hasSessionKeys && !hasKeyValueStore,
 		keepsHeaders:  v.reader.emitsForMarkers,

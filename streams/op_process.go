@@ -151,7 +151,8 @@ func (c *ProcessorContext[K, V]) StreamTime() time.Time {
 // Watermark returns the event time that all input of the task's processors has reached, or the zero
 // Time while that is unknown. It also waits for the records that an operator before this processor
 // holds, such as a final window. It drives the processor's stream-time timers and punctuations.
-// It does not wait for a -detour topic that the processor runs ahead of.
+// It does not wait for a -detour topic that the processor runs ahead of, or for a later processor
+// that has a -pending store.
 func (c *ProcessorContext[K, V]) Watermark() time.Time {
 	at := c.clock.Now()
 	if at == moldau.NoTimestamp {

@@ -14,8 +14,8 @@ import (
 // sets of holders share a clock, because each clock takes room in the offset metadata.
 //
 // A clock also waits for the sources of all processors of its task, except that a processor which
-// runs ahead of a detour does not wait for that or for its copies. Its timers would fall behind its
-// records.
+// runs ahead of a detour does not wait for that or for its copies, nor for a processor with views
+// that it runs ahead of. Its timers would fall behind its records.
 
 // describeProcessorClocks adds the clocks of the processors among the nodes to sub.
 func (g *flowGraph) describeProcessorClocks(sub *taskrunner.Subtopology, nodes []*node) {
@@ -62,10 +62,10 @@ func holdersBefore(processors, nodes []*node) []*node {
 	return filterNodes(nodes, func(n *node) bool { return n.holdsRecords() && slices.Contains(upstream, n) })
 }
 
-// sourcesBehind returns the sources of a task's processors of which a detour lets the users run
-// ahead.
+// sourcesBehind returns the sources of a task's processors of which a detour or a view lets the users
+// run ahead.
 func (g *flowGraph) sourcesBehind(users, processors []*node) []*node {
-	var results []*node
+	results := upstreamSourcesInTask(filterNodes(processors, (*node).letsTableRunAhead)...)
 	for _, detour := range filterNodes(g.sources, (*node).isDetour) {
 		if g.subOf[detour] == g.subOf[users[0]] {
 			results = append(results, g.resultsOfFeeders(detour)...)

@@ -67,6 +67,27 @@ type rawRange struct {
 	reverse   bool
 }
 
+func (r rawRange) isEmpty() bool { return r.high != nil && string(r.low) >= string(r.high) }
+
+// splitAt returns the parts of r that a scan reaches before and after one of its keys.
+func (r rawRange) splitAt(key string) (before, after rawRange) {
+	lower := rawRange{low: r.low, high: []byte(key), reverse: r.reverse}
+	higher := rawRange{low: []byte(key + "\x00"), high: r.high, reverse: r.reverse}
+	if r.reverse {
+		return higher, lower
+	}
+	return lower, higher
+}
+
+// withPrefix returns the range of the keys that consist of prefix and a key in r.
+func (r rawRange) withPrefix(prefix []byte) rawRange {
+	high := prefixRange(prefix).high
+	if r.high != nil {
+		high = slices.Concat(prefix, r.high)
+	}
+	return rawRange{low: slices.Concat(prefix, r.low), high: high, reverse: r.reverse}
+}
+
 // prefixRange returns the range of the keys that start with prefix.
 func prefixRange(prefix []byte) rawRange {
 	for i, b := range slices.Backward(prefix) {

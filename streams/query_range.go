@@ -1,7 +1,6 @@
 package streams
 
 import (
-	"bytes"
 	"iter"
 	"slices"
 	"strings"
@@ -65,7 +64,7 @@ func (c *entryCache[K, V]) scanRange(keys keyRange[K], yield func(KeyValue[K, V]
 
 // scan yields the entries in a range, merging the store's entries with the uncommitted ones.
 func (c *entryCache[K, V]) scan(keys rawRange, yield func(KeyValue[K, V], error) bool) {
-	if keys.high != nil && bytes.Compare(keys.low, keys.high) >= 0 {
+	if keys.isEmpty() {
 		return
 	}
 	// Expired entries are deleted by the watermark, the event time that all input has reached. A
@@ -80,8 +79,11 @@ func (c *entryCache[K, V]) scan(keys rawRange, yield func(KeyValue[K, V], error)
 // timedYield receives the entries of a scan with their timestamps.
 type timedYield[K, V any] = func(KeyValue[K, V], moldau.Timestamp, error) bool
 
-// scanAt yields the entries that have not expired by the given time. The range must not be empty.
+// scanAt yields the entries that have not expired by the given time.
 func (c *entryCache[K, V]) scanAt(at moldau.Timestamp, keys rawRange, yield timedYield[K, V]) {
+	if keys.isEmpty() {
+		return
+	}
 	s := &cacheScan[K, V]{
 		cache:   c,
 		reverse: keys.reverse,

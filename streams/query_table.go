@@ -120,6 +120,7 @@ func (t Table[K, V]) valueGetterSupplier() *readerSupplier[K, V] {
 func (t Table[K, V]) connectReader(n *node) {
 	t.materialize()
 	n.stores = append(n.stores, t.backingStores()...)
+	n.tableStores = append(n.tableStores, t.backingStores()...)
 	n.joinedWith = append(n.joinedWith, t.out.node)
 	for _, s := range t.backingStores() {
 		if s.onConnectReader != nil {
@@ -136,6 +137,11 @@ func (t Table[K, V]) connectReader(n *node) {
 //     or in part before it is updated or deleted. Lookups use that supplier, which leaves out what
 //     has expired by their timestamp. Table joins and interactive queries read the store.
 //   - Otherwise all readers use the store.
+
+// readsOnlyItsCache reports whether the table's own key-value store has all that its readers see.
+func (t Table[K, V]) readsOnlyItsCache() bool {
+	return t.supplier == nil && t.lookupSupplier == nil && t.versions == nil
+}
 
 // backingStores returns the stores that hold the table's rows.
 func (t Table[K, V]) backingStores() []*storeSpec {
@@ -302,8 +308,7 @@ func joinedSupplier[K, L, R, O any](
 			if windowed {
 				return &r
 			}
-			inProcess := serde.Context{Key: true, Usage: serde.Transient} // the bytes are only compared
-			return &mergeJoinReader[K, L, R, O]{r, serde.Bind(keys, inProcess)}
+			return newMergeJoinReader(r, keys)
 		}}
 }
 
@@ -318,6 +323,11 @@ type joinedReader[K, L, R, O any] struct {
 type mergeJoinReader[K, L, R, O any] struct {
 	joinedReader[K, L, R, O]
 	keys serde.Serde[K]
+}
+
+func newMergeJoinReader[K, L, R, O any](r joinedReader[K, L, R, O], keys serde.Serde[K]) *mergeJoinReader[K, L, R, O] {
+	inProcess := serde.Context{Key: true, Usage: serde.Transient} // the bytes are only compared
+	return &mergeJoinReader[K, L, R, O]{r, serde.Bind(keys, inProcess)}
 }
 
 func (j *mergeJoinReader[K, L, R, O]) all(yield func(KeyValue[K, O], error) bool) {

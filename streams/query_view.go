@@ -19,7 +19,8 @@ import (
 //
 // A stream-time timer, and a record that an operator has held back, see a Table as it was at their
 // own time, within the limits in docs/develop/streams/late-records.md. Init, punctuations and
-// wall-clock timers see its current rows.
+// wall-clock timers see its current rows. If the processor's records return to the table's task
+// through a repartition topic, an update may become current only after a commit, in order with them.
 //
 // Returned keys and values are copies. Use FetchWindows to read the windows of a key in a windowed
 // table.
@@ -65,12 +66,12 @@ func (t Table[K, V]) Open(c AnyContext) *TableView[K, V] {
 		}
 	}
 	v := &TableView[K, V]{
-		reader:           t.openReader(task),
+		reader:           t.openReaderFor(task, processor),
 		beginRead:        beginRead,
 		readTime:         readTime,
 		late:             late,
 		order:            t.openOrder(task),
-		readsOneStore:    len(t.backingStores()) == 1,
+		readsOneStore:    len(t.backingStores()) == 1 && len(processor.viewStores) == 0,
 		suppressions:     t.openSuppressions(task),
 		checkWindowOrder: t.openWindowOrderCheck(task),
 		check:            openLookupCheck[K](task, processor, t.out.node, store.name),
@@ -102,6 +103,9 @@ func (t GlobalTable[K, V]) Open(c AnyContext) *TableView[K, V] {
 func (t Table[K, V]) connectTo(_ *Builder, n *node) {
 	t.connectReader(n)
 	t.requireCurrentRows() // the processor must see updates before they are committed
+	if n.isUserProcessor {
+		n.offerViews(t.storedTables(), t.derivation != nil)
+	}
 }
 
 func (t GlobalTable[K, V]) connectTo(*Builder, *node) {} // every task can already read it
@@ -186,7 +190,7 @@ func (v *TableView[K, V]) endScan() {
 	if hasRange && v.readsOneStore && len(v.order) == 1 {
 		v.order[0].checkRange(scanned)
 	} else {
-		v.order.checkScan()
+		v.order.checkProcessorScan(v.late)
 	}
 	v.suppressions.checkScan()
 	v.late.endLookup()

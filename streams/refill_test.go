@@ -18,7 +18,7 @@ import (
 
 var rowsChangelog = moldau.TopicPartition{Topic: "app-rows-changelog"}
 
-func storedTable() *Builder {
+func tableTopology() *Builder {
 	b := NewBuilder()
 	stringSource(b, "in").ToTable(Materialized("rows"))
 	return b
@@ -67,7 +67,7 @@ func (ta *testApp) expectRestored(want map[string]string) {
 func TestLocalRowsRefillTheChangelog(t *testing.T) {
 	t.Parallel()
 	topologies := map[string]func() *Builder{
-		"table":    storedTable,
+		"table":    tableTopology,
 		"windows":  func() *Builder { return counting(Tumbling(time.Hour)) },
 		"sessions": func() *Builder { return countingSessions(time.Hour) },
 	}
@@ -118,7 +118,7 @@ func TestLocalRowsRefillTheChangelog(t *testing.T) {
 // Rows that lack the last commit must not become the state of its offsets.
 func TestOutdatedRowsDoNotRefill(t *testing.T) {
 	t.Parallel()
-	s := newTestApp(t, storedTable(), 1, "in")
+	s := newTestApp(t, tableTopology(), 1, "in")
 	outdated := s.config.Engine
 	for _, input := range []string{"a=1@1", "a=2@2"} {
 		s.send("in", 0, parseRecord(input))
@@ -137,7 +137,7 @@ func TestOutdatedRowsDoNotRefill(t *testing.T) {
 // A refill of several transactions is killed after the first one that has rows.
 func TestInterruptedRefill(t *testing.T) {
 	t.Parallel()
-	onBothEngines(t, storedTable, testInterruptedRefill)
+	onBothEngines(t, tableTopology, testInterruptedRefill)
 }
 
 func testInterruptedRefill(t *testing.T, s *testApp) {
@@ -175,7 +175,7 @@ func testInterruptedRefill(t *testing.T, s *testApp) {
 // The recreated changelog has a lower max.message.bytes, and the failure handler skips everything.
 func TestRejectedRowStopsTheRefill(t *testing.T) {
 	t.Parallel()
-	onBothEngines(t, storedTable, func(t *testing.T, s *testApp) {
+	onBothEngines(t, tableTopology, func(t *testing.T, s *testApp) {
 		s.send("in", 0, record.Record{Key: []byte("large"), Value: make([]byte, 20<<10)})
 		s.send("in", 0, parseRecord("small=1@1"))
 		s.processAll()
@@ -202,7 +202,7 @@ func TestRejectedRowStopsTheRefill(t *testing.T) {
 // The new changelog has the committed record at the committed offset, so only its ID shows the loss.
 func TestRecreatedChangelogIsNoticedByItsID(t *testing.T) {
 	t.Parallel()
-	s := newTestApp(t, storedTable(), 1, "in")
+	s := newTestApp(t, tableTopology(), 1, "in")
 	s.config.ExactlyOnce = false
 	s.restart()
 	s.send("in", 0, parseRecord("a=1@1"))

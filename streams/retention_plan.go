@@ -141,8 +141,10 @@ func (b *Builder) checkLookups() {
 					"SuppressUntilWindowCloses, which has the same rows for closed windows", reader.name, table.name)
 			}
 			receivesUpdates := sharesNode(upstreamSourcesInTask(reader), g.downstream(table))
-			hasView := len(reader.viewStores) > 0 // it reads the table as it was before the latest updates
-			if table.deletesExpiredRows && receivesUpdates && !hasView {
+			// A join with a view reads the table as it was before the latest updates. A processor would
+			// also read it for the tombstones, whose place among those updates depends on timing.
+			isJoinWithView := len(reader.viewStores) > 0 && !reader.isUserProcessor
+			if table.deletesExpiredRows && receivesUpdates && !isJoinWithView {
 				b.addError("%s would give other results in a live run than in a replay, because it receives the "+
 					"updates of %s through a repartition topic, and the TimeToLive of that table may delete rows "+
 					"that those records need: derive them from the stream that the table is built from, instead "+

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"iter"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
@@ -164,6 +165,25 @@ func (p *pendingUpdates) advance(key []byte, to moldau.Timestamp) (replaced stri
 		return replaced, nil
 	}
 	return replaced, p.saveRange(key, remaining, to)
+}
+
+// scanReplaced calls advance for the keys in a range. It yields those that still have pending
+// updates, each with the value that the first one replaced.
+func (p *pendingUpdates) scanReplaced(keys rawRange, to moldau.Timestamp) iter.Seq2[KeyValue[string, string], error] {
+	rangeRows := keys.withPrefix(binary.BigEndian.AppendUint64(nil, rangeRow))
+	return func(yield func(KeyValue[string, string], error) bool) {
+		p.cache.scan(rangeRows, func(row KeyValue[string, string], err error) bool {
+			if err != nil {
+				return yield(row, err)
+			}
+			key := row.Key[numberBytes:]
+			replaced, err := p.advance([]byte(key), to)
+			if replaced == "" && err == nil {
+				return true
+			}
+			return yield(KeyValue[string, string]{key, replaced}, err)
+		})
+	}
 }
 
 // pendingUpdate is the value of an update's row.

@@ -17,7 +17,7 @@ import (
 // table with a view sends a marker through a topic, and becomes visible to the join when that
 // returns.
 
-// addDelayedViews gives a view to each join that needs one.
+// addDelayedViews gives a view to each join and processor that needs one.
 func (b *Builder) addDelayedViews() {
 	g := newWaitGraph(splitSubtopologies(b.nodes))
 	for _, n := range filterNodes(g.nodes, g.needsView) {
@@ -29,6 +29,9 @@ func (b *Builder) addDelayedViews() {
 // That topic has the records that n joins, or feeds one of the tables that n computes its row from.
 func (g *flowGraph) needsView(n *node) bool {
 	if n.addView == nil || n.letsTableRunAhead() { // addView is nil if n cannot have a view
+		return false
+	}
+	if n.isUserProcessor && g.needsTablesInOrder(n) {
 		return false
 	}
 	// The name becomes part of topic names, with this suffix for some views. A join that gets no
@@ -67,6 +70,17 @@ func (g *flowGraph) needsView(n *node) bool {
 	return writersWaitForTable || g.joinsTableWithItsGroups(n)
 }
 
+// needsTablesInOrder reports whether views would not serve a processor. Delayed lookups need
+// replacedRows, whose limit a table that runs ahead could exceed. A processor that shares a store
+// with one upstream takes turns anyway.
+func (g *flowGraph) needsTablesInOrder(processor *node) bool {
+	upstream := reachable(g.predecessors, processor.parents...)
+	hasDelayedLookups := processor.hasStreamTimeTimers || slices.ContainsFunc(upstream, (*node).delaysRecords)
+	beforeTopics := reachable(g.predecessors, upstreamSourcesInTask(processor)...)
+	isShared := func(s *storeSpec) bool { return len(usersOf(s, beforeTopics)) > 0 }
+	return hasDelayedLookups || slices.ContainsFunc(processor.storesExcept(processor.tableStores), isShared)
+}
+
 // joinsTableWithItsGroups reports whether n computes its row from several tables, of which one
 // receives the changes of another through a repartition topic, as the result of GroupTable does.
 // Without views, the join reads the combined table, whose inputs must then stay in order. Each
@@ -79,7 +93,7 @@ func (g *flowGraph) joinsTableWithItsGroups(n *node) bool {
 	return n.readsDerivedTable && slices.ContainsFunc(tables, regroupsAnother)
 }
 
-// letsTableRunAhead reports whether n is a join that is not affected by later updates of its table.
+// letsTableRunAhead reports whether n reads tables, but is not affected by their later updates.
 // It has views, or reads the history of a versioned table.
 func (n *node) letsTableRunAhead() bool { return len(n.viewStores) > 0 || n.readsVersionHistory }
 
@@ -226,13 +240,18 @@ func (n *node) orderedStores() []*storeSpec {
 	switch {
 	case n.recordsViewUpdates: // it only appends the table's updates to a view
 		return nil
+	case n.letsTableRunAhead() && n.isUserProcessor: // it may share further stores with other processors
+		return n.storesExcept(n.tableStores)
 	case n.letsTableRunAhead():
 		return n.viewStores
 	case n.otherSide != nil || n.readsDerivedTable:
-		delayed := n.storesBehindDetours()
-		return slices.DeleteFunc(slices.Clone(n.stores), func(s *storeSpec) bool { return slices.Contains(delayed, s) })
+		return n.storesExcept(n.storesBehindDetours())
 	}
 	return n.stores
+}
+
+func (n *node) storesExcept(others []*storeSpec) []*storeSpec {
+	return slices.DeleteFunc(slices.Clone(n.stores), func(s *storeSpec) bool { return slices.Contains(others, s) })
 }
 
 // runsAheadOf reports whether source does not wait for the earlier records of peer, another source

@@ -237,9 +237,9 @@ func turningShapes() map[string]turningShape {
 			build: func(s, _ valueStream) valueStream { return enrichAs[event](s) },
 			cause: "WithValueSerde",
 		},
-		"processor reads a table for results of a lookup": {
+		"processor reads a versioned table for results of a lookup": {
 			build: func(s, other valueStream) valueStream {
-				t := other.ToTable(streams.Materialized("accounts"))
+				t := other.ToTable(streams.Versioned(time.Hour))
 				return processWith(byPayee(enrich(s, t)), forwardValue, streams.WithStores(t))
 			},
 			cause: "use JoinTable before the processor",

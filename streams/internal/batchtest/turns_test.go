@@ -170,6 +170,7 @@ func loops() map[string]func(loopInput) *generatedStream {
 	maps.Copy(all, loopsThroughState())
 	maps.Copy(all, loopsBehindClocks())
 	maps.Copy(all, loopsOverJoinedTables())
+	maps.Copy(all, loopsThroughProcessors())
 	all["values with interfaces"] = lookUpOwnSumsAsDocuments
 	all["copy joined with the groups"] = joinCopyWithGroups
 	return all
