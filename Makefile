@@ -34,8 +34,9 @@ export GOFLAGS := $(shell $(GO) env GOFLAGS) -gcflags=all=-dwarf=false
 # from the other targets anyway. The flags are in GOFLAGS because some tests run the compiler.
 NOT_INLINED := bench/... examples/... internal/admin internal/cli/... internal/node/broker streams \
 	streams/internal/batchtest streams/internal/conformance streams/queryhttp streams/streamtest
-TEST_GOFLAGS := $(GOFLAGS) -tags=synctests \
-	$(foreach p,$(NOT_INLINED),"-gcflags=github.com/moldau/moldau/$(p)=-l -dwarf=false")
+without_inlining = $(foreach p,$(1),"-gcflags=github.com/moldau/moldau/$(p)=-l -dwarf=false")
+TEST_GOFLAGS    := $(GOFLAGS) -tags=synctests $(call without_inlining,$(NOT_INLINED))
+INTEROP_GOFLAGS := $(GOFLAGS) $(call without_inlining,test/... examples/flights)
 
 # Rarer garbage collections save a fifth of the time of the compiler and the linters. The limit is for
 # the linters and the tests of streams. It must stay well above the 3 GB that the compiler keeps alive
@@ -77,7 +78,7 @@ demo: ## start three brokers and count page views exactly once
 
 lint: $(GOLANGCI) ## run golangci-lint and the repository checks in internal/lint
 	GOFLAGS='$(TEST_GOFLAGS)' $(RARE_GC) "$(GOLANGCI)" run --build-tags synctests ./...
-	cd test && $(RARE_GC) "$(GOLANGCI)" run ./...
+	cd test && GOFLAGS='$(INTEROP_GOFLAGS)' $(RARE_GC) "$(GOLANGCI)" run ./...
 	$(MAIN_TEST) ./internal/lint
 
 $(GOLANGCI):
@@ -93,10 +94,11 @@ test: ## run the unit and integration tests (needs only Go)
 	@echo "Compiling and running the tests. With an empty build cache, the first result takes a few minutes."
 	@$(MAIN_TEST) -timeout 20m $(PACKAGES)
 
-# The first command only compiles: the brokers of the tests must collect garbage as they do in production.
+# The first two commands only compile: the brokers of the tests must collect garbage as they do in production.
 test-interop: ## test against other clients, Apache Kafka and Flink, and run the long crash tests
 	$(RARE_GC) $(GO) build -o bin/test/moldau ./cmd/moldau
-	cd test && $(TEST) -v -p 2 -count=1 -timeout 30m ./...
+	cd test && GOFLAGS='$(INTEROP_GOFLAGS)' $(RARE_GC) $(GO) list -export -test -deps ./... >/dev/null
+	cd test && GOFLAGS='$(INTEROP_GOFLAGS)' $(TEST) -v -p 2 -count=1 -timeout 30m ./...
 	MOLDAU_TEST_BENCH=1 $(TEST) -v -count=1 -run '^TestMoldauAlone$$' ./bench/cold ./bench/streams
 
 test-registry: ## test the schema registry with four clients, and the serdes against Apicurio Registry
@@ -151,7 +153,8 @@ test-console: ## test every flow of the web console in headless Chromium
 SEQUENTIAL = internal/(core|sim|lint|admin/placement|proto/(config|schema|wire))
 DRIVERS    = bench|examples|streams/internal/(batchtest|conformance)
 CONCURRENT = $(shell $(GO) list ./... | grep -Ev '/moldau/($(SEQUENTIAL)|$(DRIVERS))($$|/)')
-# The tests of streams instantiate so many generic types that optimizing them takes minutes.
+# The tests of streams instantiate so many generic types that optimizing them takes minutes. For the same
+# reason, files that only run operators in the test driver have the build constraint !race.
 UNOPTIMIZED = -gcflags='./streams=-N -l -dwarf=false'
 RACEFLAGS ?= -short
 # With more than one thread, the race detector of Go 1.26 can crash in a test that uses virtual time

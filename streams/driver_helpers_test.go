@@ -14,6 +14,8 @@ import (
 	"github.com/moldau/moldau/streams/streamtest"
 )
 
+const day = 24 * time.Hour
+
 type (
 	stringStream = streams.Stream[string, string]
 	textRecord   = streams.Record[string, string]

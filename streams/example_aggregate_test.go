@@ -1,3 +1,5 @@
+//go:build !race
+
 package streams_test
 
 import (
@@ -121,14 +123,6 @@ func ExampleTable_Suppress() {
 	prices.SendAt(noon.Add(2*time.Minute), "tin", 2) // ends the wait for gold
 	printRecords(streamtest.Output(d, "slow-prices", serde.String, serde.Int64))
 	// Output: gold 11
-}
-
-// byWindow keys a windowed table's updates by their key and their window's bounds.
-func byWindow[V any](t streams.Table[streams.Windowed[string], V]) streams.Stream[string, V] {
-	return streams.MapKeys(t.ToStream(), func(w streams.Windowed[string]) string {
-		start, end := w.Start, w.End
-		return fmt.Sprintf("%s %s-%s", w.Key, start.UTC().Format("15:04"), end.UTC().Format("15:04"))
-	})
 }
 
 func ExampleCountWindows() {

@@ -14,6 +14,14 @@ import (
 // noon is the time at which the examples start.
 var noon = time.Date(2025, 1, 1, 12, 0, 0, 0, time.UTC)
 
+// byWindow keys a windowed table's updates by their key and their window's bounds.
+func byWindow[V any](t streams.Table[streams.Windowed[string], V]) streams.Stream[string, V] {
+	return streams.MapKeys(t.ToStream(), func(w streams.Windowed[string]) string {
+		start, end := w.Start, w.End
+		return fmt.Sprintf("%s %s-%s", w.Key, start.UTC().Format("15:04"), end.UTC().Format("15:04"))
+	})
+}
+
 // drive runs the topology of b without brokers.
 func drive(b *streams.Builder, opts ...streamtest.Option) *streamtest.Driver {
 	topology, err := b.Build()

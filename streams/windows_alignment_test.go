@@ -1,3 +1,5 @@
+//go:build !race
+
 package streams_test
 
 import (
@@ -11,8 +13,6 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 	"github.com/moldau/moldau/streams/streamtest"
 )
-
-const day = 24 * time.Hour
 
 // TestAlignedWindowsEqualCalendar compares final counts around changes of the clock with windows
 // that are found by reading the local clock every quarter of an hour.
