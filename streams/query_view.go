@@ -37,7 +37,7 @@ type TableView[K, V any] struct {
 	readTime         *moldau.Timestamp // of the task
 	late             *lateReads
 	order            tableOrder
-	readsOneStore    bool // a scan of the table is a single scan of a store
+	checksScanRanges bool // otherwise a scan counts as a lookup of all keys
 	suppressions     tableSuppressions
 	checkWindowOrder func(K)
 	check            func(K) error // nil if the keys of lookups are not checked
@@ -65,13 +65,17 @@ func (t Table[K, V]) Open(c AnyContext) *TableView[K, V] {
 			late.beginLookup(processor, *readTime)
 		}
 	}
+	order := t.openOrder(task)
+	// lateReads has the range of only one store scan. A view takes one for each gap between its
+	// pending keys.
+	scansStoreOnce := len(t.backingStores()) == 1 && len(processor.viewStores) == 0
 	v := &TableView[K, V]{
 		reader:           t.openReaderFor(task, processor),
 		beginRead:        beginRead,
 		readTime:         readTime,
 		late:             late,
-		order:            t.openOrder(task),
-		readsOneStore:    len(t.backingStores()) == 1 && len(processor.viewStores) == 0,
+		order:            order,
+		checksScanRanges: scansStoreOnce && len(order) == 1,
 		suppressions:     t.openSuppressions(task),
 		checkWindowOrder: t.openWindowOrderCheck(task),
 		check:            openLookupCheck[K](task, processor, t.out.node, store.name),
@@ -187,7 +191,7 @@ func (v *TableView[K, V]) endScan() {
 	v.beginRead()
 	scanned, hasRange := v.late.scanned.Get()
 	v.late.scanned = None[scannedRange]()
-	if hasRange && v.readsOneStore && len(v.order) == 1 {
+	if hasRange && v.checksScanRanges {
 		v.order[0].checkRange(scanned)
 	} else {
 		v.order.checkProcessorScan(v.late)

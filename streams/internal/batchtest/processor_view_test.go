@@ -137,3 +137,23 @@ func TestProcessorWithTimersKeepsItsTableInOrder(t *testing.T) {
 		t.Error("the table runs ahead of the timers")
 	}
 }
+
+// A scan through a view consists of one scan of the table for each gap between the pending keys.
+func TestScanOfAViewCountsAnUpdateInEachGap(t *testing.T) {
+	t.Parallel()
+	for _, key := range []string{"b1", "b3", "b5"} {
+		r := newTextRun(t, 1)
+		b := streams.NewBuilder()
+		table := generatedTable{Table: streams.TableSource(b, "in", serde.String, serde.Int64)}
+		payments := enrich(streams.Source(b, "other", serde.String, serde.Int64), table.Table)
+		payments = payments.Filter(func(payer string, _ int64) bool { return payer == "a" })
+		scanInProcessor(&generatedStream{Stream: payments.Repartition()}, table)
+		r.start(1, build(t, b).Plan(), textConfig())
+		r.sendBatches("other", 2, rowOf("a", 51), rowOf("z", 71)) // the second one lets the table run ahead
+		r.sendBatches("in", 2, rowOf("b2", 60), rowOf("b4", 60))
+		r.settle()
+		r.expectLate(0)
+		r.sendEach("in", rowOf(key, 40))
+		r.expectLate(1)
+	}
+}
