@@ -64,8 +64,10 @@ func (t Table[K, V]) addDelayedView(reader *node) *delayedView[K, V] {
 	// With EmitFinal, lookups see the updates of open windows, which the table does not emit.
 	changes := cmp.Or(t.withheldUpdates, t.out)
 	changes.addChild(recorder, oncePerTask(recorder, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
+		view := v.open(task)
+		view.pending.initVisibleTime(t.openOrder(task))
 		// failOnError passes the handler's errors to the task.
-		return failOnError(task, recorder, v.open(task).recordTo(markers.open(task)))
+		return failOnError(task, recorder, view.recordTo(markers.open(task)))
 	}))
 	v.markers = addMarkerConsumer(b, markers, spec, reader, t.out.node)
 	return v

@@ -59,6 +59,17 @@ func openPendingUpdates(t *taskrunner.Task, spec *storeSpec, reader *node) *pend
 	}
 }
 
+// initVisibleTime notes that a new view shows all updates that its table has had so far.
+func (p *pendingUpdates) initVisibleTime(table tableOrder) {
+	if *p.visibleTime != moldau.NoTimestamp {
+		return
+	}
+	*p.visibleTime = 0 // the view is not new after a restart, even if all its updates are still pending
+	for _, order := range table {
+		*p.visibleTime = max(*p.visibleTime, order.restoredUpdate)
+	}
+}
+
 // tagOfView returns a hash of the name of the store whose updates spec holds.
 func tagOfView(spec *storeSpec) []byte {
 	return binary.BigEndian.AppendUint32(nil, crc32.ChecksumIEEE([]byte(spec.viewOf)))

@@ -157,3 +157,34 @@ func TestScanOfAViewCountsAnUpdateInEachGap(t *testing.T) {
 		r.expectLate(1)
 	}
 }
+
+// A new view shows all updates that the table had before.
+func TestLookupBehindANewViewIsLate(t *testing.T) {
+	t.Parallel()
+	for name, read := range map[string]func(*generatedStream, generatedTable){
+		"join": func(s *generatedStream, rows generatedTable) { lookUp(s, rows) },
+		"get":  func(s *generatedStream, rows generatedTable) { getInProcessor(s, rows) },
+		"scan": func(s *generatedStream, rows generatedTable) { scanInProcessor(s, rows) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			paymentsToB := func(in loopInput) (*generatedStream, generatedTable) {
+				table := in.table(0)
+				s := enrich(in.stream().Stream, table.Table)
+				s = streams.SelectKey(s, func(string, int64) string { return "b" })
+				return &generatedStream{Stream: s.Repartition()}, table
+			}
+			in := newLoopInput(1, 0)
+			payments, _ := paymentsToB(in)
+			r, _ := in.start(t, payments)
+			r.sendAt("in0", "b", 1000, 3000)
+			r.settle()
+
+			next := newLoopInput(1, 0)
+			read(paymentsToB(next))
+			r.deploy(next.b)
+			r.sendAt("in1", "a", 2000)
+			r.settle()
+			r.expectLate(1)
+		})
+	}
+}
