@@ -41,10 +41,7 @@ type delayedView[K, V any] struct {
 // value last emitted as its old value.
 func (t Table[K, V]) addDelayedView(reader *node) *delayedView[K, V] {
 	b := t.b
-	name := reader.name + "-pending"
-	if earlier := len(reader.viewStores); earlier > 0 {
-		name = fmt.Sprintf("%s-%d-pending", reader.name, earlier+1)
-	}
+	name := b.nextViewName(reader)
 	t.enableOldValues(true /* force */)
 	// An auxiliary store starts empty again after a version of the topology has run without it.
 	spec := newAuxiliaryStore(name, t.out.node)
@@ -71,6 +68,16 @@ func (t Table[K, V]) addDelayedView(reader *node) *delayedView[K, V] {
 	}))
 	v.markers = addMarkerConsumer(b, markers, spec, reader, t.out.node)
 	return v
+}
+
+// nextViewName returns the first name for a view of reader that no store has. Besides the earlier
+// views, a processor may have a store of its own with such a name.
+func (b *Builder) nextViewName(reader *node) string {
+	name := reader.name + "-pending"
+	for number := 2; b.stores[name] != nil; number++ {
+		name = fmt.Sprintf("%s-%d-pending", reader.name, number)
+	}
+	return name
 }
 
 // addMarkerConsumer adds the topic through which markers return to their task, and the node that

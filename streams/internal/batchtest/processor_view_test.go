@@ -188,3 +188,15 @@ func TestLookupBehindANewViewIsLate(t *testing.T) {
 		})
 	}
 }
+
+func TestViewAvoidsTheNamesOfTheApplication(t *testing.T) {
+	t.Parallel()
+	in := newLoopInput(1, 0)
+	table := in.table(0)
+	own := streams.NewKeyValueStore("payments-pending", serde.String, serde.Int64)
+	stores := streams.WithStores(table.Table, own)
+	processWith(in.paymentsByPayee(table).Stream, forwardValue, stores, streams.Named("payments"))
+	if takesTurns(build(t, in.b).Plan()) {
+		t.Error("the plan takes turns")
+	}
+}
