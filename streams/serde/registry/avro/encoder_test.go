@@ -115,6 +115,17 @@ func TestTypeThatIsUsedBeforeItsDefinition(t *testing.T) {
 	}
 }
 
+func TestTypeThatIsNamedLikeAComplexType(t *testing.T) {
+	counts := optional(mapOf(optionalInt))
+	const emptyUnions = `{"type":"array","items":[]}` // like a reference, such a union has no branches
+	for _, name := range []string{"record", "error", "enum", "fixed", "array", "map", "union"} {
+		definition := `{"type":"record","name":"` + name + `","fields":[{"name":"f","type":` + counts + `}]}`
+		schema := `{"type":"record","name":"R","fields":[{"name":"a","type":` + definition +
+			`},{"name":"b","type":"` + name + `"},{"name":"c","type":` + emptyUnions + `}]}`
+		checkRewrites[any](t, schema, nullEntry+nullEntry+"\x00")
+	}
+}
+
 func TestTaggingKeepsTheOtherFields(t *testing.T) {
 	type absent struct{ B int }
 	type inlined struct{ A, C int }

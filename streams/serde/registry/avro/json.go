@@ -122,10 +122,12 @@ type forwardReference struct {
 
 // convert converts s, which is in the given namespace. It returns nil if s is a forward reference.
 func (b *nodeBuilder) convert(s *avro.SchemaNode, namespace string) *node {
+	if isReference(s) {
+		return b.findNamed(s.Type, namespace)
+	}
 	n := &node{SchemaNode: s, name: s.Type, logical: logicalTypeOf(s)}
 	var children []*avro.SchemaNode
 	switch s.Type {
-	case "null", "boolean", "int", "long", "float", "double", "bytes", "string":
 	case "record", "error", "enum", "fixed":
 		n.name = fullName(s)
 		b.named[n.name] = n
@@ -142,8 +144,6 @@ func (b *nodeBuilder) convert(s *avro.SchemaNode, namespace string) *node {
 		for i := range s.Branches {
 			children = append(children, &s.Branches[i])
 		}
-	default:
-		return b.findNamed(s.Type, namespace)
 	}
 	n.children = make([]*node, len(children))
 	for i, child := range children {

@@ -17,6 +17,13 @@ func fullName(n *avro.SchemaNode) string {
 	return qualify(n.Name, n.Namespace)
 }
 
+// isReference reports whether n only names a type. Avro reserves the names of the primitive types
+// alone, so a record can be called "record" or "map".
+func isReference(n *avro.SchemaNode) bool {
+	isContainer := n.Items != nil || n.Values != nil || n.Branches != nil
+	return n.Name == "" && !isContainer && !isPrimitive(n.Type)
+}
+
 // isBytes reports whether s is the primitive type bytes. Confluent's serdes write such a value
 // without its length.
 func isBytes(s *avro.Schema) bool { return s.Root().Type == "bytes" }
