@@ -54,6 +54,14 @@ func (l *lateReads) beginLookup(reader *node, ts moldau.Timestamp) {
 
 func (l *lateReads) endLookup() { l.lookup.reader = nil }
 
+// lookupOrScan returns the read of a table that is in progress, if any.
+func (l *lateReads) lookupOrScan() activeLookup {
+	if l.lookup.reader != nil {
+		return l.lookup
+	}
+	return l.scan
+}
+
 // isLookingUp reports whether a table is being read for an event time. A wall-clock timer has none.
 func (l *lateReads) isLookingUp() bool {
 	return l.lookup.reader != nil && l.task.IsLookupOrderDefined()
@@ -198,9 +206,13 @@ type lateCountingReader[K, V any] struct {
 	operator             string
 	readTime             *moldau.Timestamp
 	highestDeletedExpiry *moldau.Timestamp
+	replaced             *replacedRows // may be nil
 }
 
 func (r lateCountingReader[K, V]) countIfLate() {
+	if r.replaced.covers(r.late.lookupOrScan()) {
+		return
+	}
 	deletedUntil := *r.highestDeletedExpiry
 	if viewTime, ok := r.late.viewTime.Get(); ok { // the view hides all later deletions
 		deletedUntil = min(deletedUntil, viewTime)

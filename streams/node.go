@@ -95,6 +95,7 @@ type node struct {
 	hasStreamTimeTimers bool // it is a processor with Timers on stream time
 	hasDelayedInput     bool // an operator upstream delaysRecords
 	isSuppression       bool // it is Suppress or SuppressUntilWindowCloses
+	hasMaxRecords       bool // it is a suppression that emits early when its buffer is full
 	isBufferLookedUp    bool // lookups read the updates that this suppression holds
 
 	// Its part in a delayedView, through which a join reads a table as it was before its latest

@@ -202,7 +202,11 @@ func aggregateTable[K, V, A any](
 				return
 			}
 			agg := Opt[A]{row.value, row.present}
-			ts := writer.aggregateTime(row, r.Timestamp)
+			ts := groupChangeTime(writer, row, r.Timestamp, internal.deletedRowExpiry.ok)
+			if err := remainders.keepUntil(ts, row, writer.cache.replaced); err != nil {
+				task.Fail(t.out.node.name, err)
+				return
+			}
 			if r.Value.Old.ok && !agg.ok && !deletesGroups {
 				warnOfMissingGroup(writer.cache.store)
 			}

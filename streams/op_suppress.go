@@ -76,6 +76,7 @@ func suppress[K, V any](
 	n.learnsExpiryFromTombstones = true
 	n.holdsUntilWindowCloses = windowEnd != nil
 	n.isSuppression = true
+	n.hasMaxRecords = o.maxRecords > 0
 	n.emitsEarly = o.earlyInterval.ok
 	spec := &storeSpec{
 		name:            storeName,
@@ -122,7 +123,7 @@ func suppress[K, V any](
 		if s.order != nil {
 			s.order.expiry = &s.expiry
 			s.order.clock = s.streamTime
-			s.order.hasMaxRecords = o.maxRecords > 0
+			s.order.useReplacedRows(spec, openReplacedRows(task, spec, &s.cache, suppressedRecordSerde{}))
 		}
 		if interval, ok := o.earlyInterval.Get(); ok {
 			// EmitEarly also emits open windows at each interval. The buffer time is then the time
@@ -261,6 +262,17 @@ func (r *suppressedReader[K, V]) get(key K, which rowValue) (value Opt[V], at mo
 	if err != nil {
 		return value, 0, err
 	}
+	if isLookup && r.buffer.order.coversLookup() {
+		replaced, err := r.buffer.order.replaced.firstEndingAfter(row.rawKey, *r.buffer.readTime)
+		if err != nil {
+			return value, 0, err
+		}
+		if replaced != nil {
+			change := unbox[suppressedRecord](replaced.value)
+			value, err = r.buffer.decode(change.prior)
+			return value, change.time, err
+		}
+	}
 	if row.present && isLookup && r.buffer.isDueForReader(row.value) {
 		value, err = r.buffer.decode(row.value.new)
 		return value, row.value.time, err
@@ -290,7 +302,8 @@ func (r *suppressedReader[K, V]) unbuffered() tableReader[K, V] {
 }
 
 func (r *suppressedReader[K, V]) all(yield func(KeyValue[K, V], error) bool) {
-	r.union(r.unbuffered().all, r.buffer.cache.all, false /* reverse */, r.asEmitted(yield))
+	rows := r.withDeletedKeys(r.unbuffered().all, keyRange[K]{})
+	r.union(rows, r.buffer.cache.all, false /* reverse */, r.asEmitted(yield))
 }
 
 func (r *suppressedReader[K, V]) fetch(key K, from, to moldau.Timestamp, yield func(KeyValue[K, V], error) bool) {
@@ -306,7 +319,8 @@ func (r *suppressedReader[K, V]) scanRange(keys keyRange[K], yield func(KeyValue
 		scanReaderRange(r.parent, keys, yield) // yields the error for windowed tables
 		return
 	}
-	r.union(func(yield func(KeyValue[K, V], error) bool) { scanReaderRange(r.unbuffered(), keys, yield) },
+	rows := func(yield func(KeyValue[K, V], error) bool) { scanReaderRange(r.unbuffered(), keys, yield) }
+	r.union(r.withDeletedKeys(rows, keys),
 		func(yield func(KeyValue[K, suppressedRecord], error) bool) {
 			r.buffer.cache.scanRange(keys, yield)
 		}, keys.reverse, r.asEmitted(yield))
@@ -519,7 +533,7 @@ func (s *suppressBuffer[K, V]) release(row *cacheEntry[K, suppressedRecord]) {
 	if s.maxRecords > 0 && s.count >= s.maxRecords { // the buffer was full, so the change may be early
 		*s.dueTime = min(*s.dueTime, s.streamTime.Now())
 	}
-	s.order.recordEmission(row.rawKey, buffered.new == nil)
+	s.order.recordEmission(row.rawKey, buffered)
 	s.emitChange(row.key, buffered)
 	*s.dueTime = outer
 }

@@ -1,6 +1,7 @@
 package streams
 
 import (
+	"iter"
 	"slices"
 
 	"github.com/moldau/moldau"
@@ -21,8 +22,12 @@ type suppressionOrder struct {
 	highestDue      *moldau.Timestamp
 	highestDeletion *moldau.Timestamp
 
-	dueByKey      *keyTimes // like highestDue, from which it starts when the task opens
-	hasMaxRecords bool
+	dueByKey *keyTimes // like highestDue, from which it starts when the task opens
+
+	// replaced is nil without delayed lookups. It has the prior value of each emitted change, in a span
+	// that ends when the change was due. The buffer does not know since when that value was visible, so
+	// the span is 1 ms long, and a lookup takes the first one that ends after its timestamp.
+	replaced *replacedRows
 }
 
 // suppressionOrderKey is the key under which a task holds the suppressionOrder of a buffer.
@@ -47,15 +52,46 @@ func taskSuppressionOrder(task *taskrunner.Task, s *storeSpec) *suppressionOrder
 	})
 }
 
+// useReplacedRows is called when the operator opens. replaced may be nil.
+func (o *suppressionOrder) useReplacedRows(buffer *storeSpec, replaced *replacedRows) {
+	o.replaced = replaced
+	if order := taskLookupOrder(o.late.task, buffer); order != nil {
+		order.replaced = replaced
+	}
+	if replaced != nil && replaced.lacksEarlierRows() {
+		replaced.extendGap(*o.highestDue) // it may be ahead of all records
+	}
+}
+
+// coversLookup reports whether o.replaced has all changes that were due after the current lookup or
+// scan. o may be nil.
+func (o *suppressionOrder) coversLookup() bool {
+	return o != nil && o.replaced.covers(o.late.lookupOrScan())
+}
+
 // recordEmission notes the change that the task is emitting. o may be nil.
-func (o *suppressionOrder) recordEmission(rawKey string, isDeletion bool) {
+func (o *suppressionOrder) recordEmission(rawKey string, change suppressedRecord) {
 	if o == nil {
 		return
 	}
 	o.late.raiseBound(o.highestDue, *o.dueTime)
 	o.dueByKey.raise([]byte(rawKey), *o.dueTime)
-	if isDeletion {
+	if change.new == nil {
 		o.late.raiseBound(o.highestDeletion, *o.dueTime)
+	}
+	if o.replaced != nil && o.replaced.admit(*o.dueTime) {
+		o.keepPriorValue(rawKey, change, *o.dueTime)
+	}
+}
+
+func (o *suppressionOrder) keepPriorValue(rawKey string, change suppressedRecord, due moldau.Timestamp) {
+	if change.new == nil {
+		o.replaced.recordDeletion(rawKey, due)
+	}
+	kept := suppressedRecord{prior: change.prior, time: change.time}
+	size := indexOverhead + len(rawKey) + len(kept.append(nil))
+	if err := o.replaced.addUnlessKept(rawKey, timeRange{due - 1, due}, kept, size); err != nil {
+		o.late.task.Fail(o.node.name, err)
 	}
 }
 
@@ -78,7 +114,7 @@ func (o *suppressionOrder) checkUpdate(rawKey string, ts moldau.Timestamp, repla
 // emits a change ahead of the clock, and that update then stays in the buffer unless that is full.
 func (o *suppressionOrder) dueBound(rawKey string) moldau.Timestamp {
 	due := o.dueByKey.get([]byte(rawKey))
-	if o.hasMaxRecords {
+	if o.node.hasMaxRecords {
 		return due
 	}
 	return min(due, o.clock.Now())
@@ -128,7 +164,7 @@ func (r *suppressedReader[K, V]) checkLookup(key K, which rowValue) error {
 	defer func() { r.late.isCheckingSuppression = precedesSuppression }()
 	// This read makes the parent check the order of the lookup and its own updates.
 	_, updatedAt, err := r.parent.get(key, currentValue)
-	if err != nil {
+	if err != nil || order.coversLookup() {
 		return err
 	}
 	row, err := r.buffer.cache.find(key)
@@ -138,10 +174,39 @@ func (r *suppressedReader[K, V]) checkLookup(key K, which rowValue) error {
 	// A later suppression sees only what this one has emitted.
 	missesChange := precedesSuppression && row.present && r.buffer.isDueForReader(row.value)
 	seesChangeEarly := !row.present && order.isLookupBefore(order.latestDueTime(row.rawKey, updatedAt))
+	if order.replaced.serves(r.late.lookup) { // the parent may have hidden its later updates
+		seesChangeEarly = order.dueByKey.get([]byte(row.rawKey)) > r.late.lookup.time
+	}
 	if missesChange || seesChangeEarly {
 		r.late.countLookupOutOfOrder()
 	}
 	return nil
+}
+
+// withDeletedKeys adds the keys to rows whose deletion was due only after the time of a delayed scan.
+func (r *suppressedReader[K, V]) withDeletedKeys(
+	rows iter.Seq2[KeyValue[K, V], error], keys keyRange[K],
+) iter.Seq2[KeyValue[K, V], error] {
+	if !r.buffer.order.coversLookup() {
+		return rows
+	}
+	raw, err := keys.encode(r.buffer.cache.keys)
+	if err != nil || raw.isEmpty() {
+		return rows // they yield the same error
+	}
+	rawKeys := r.buffer.order.replaced.deletedAfter(r.late.scan.time, raw)
+	if keys.reverse {
+		slices.Reverse(rawKeys)
+	}
+	deleted := func(yield func(KeyValue[K, suppressedRecord], error) bool) {
+		for _, rawKey := range rawKeys {
+			key, err := r.buffer.cache.keys.Decode([]byte(rawKey))
+			if !yield(KeyValue[K, suppressedRecord]{Key: key}, err) {
+				return
+			}
+		}
+	}
+	return func(yield func(KeyValue[K, V], error) bool) { r.union(rows, deleted, keys.reverse, yield) }
 }
 
 // tableSuppressions has the suppressions through which a table is read.
@@ -173,7 +238,8 @@ func (s tableSuppressions) checkScan() {
 			return
 		}
 		missesChange := slices.Contains(s.inner, o) && o.mayHoldDueChange()
-		if missesChange || o.isLookupBefore(*o.highestDue) {
+		seesChangeEarly := !o.coversLookup() && o.isLookupBefore(*o.highestDue)
+		if missesChange || seesChangeEarly {
 			o.late.countLookupOutOfOrder()
 		}
 	}

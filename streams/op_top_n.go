@@ -206,7 +206,8 @@ func (t *topN[G, K, V]) hideExpiredRows(ranked GroupedTable[G, KeyValue[K, V]]) 
 			if err != nil {
 				return None[[]KeyValue[K, V]](), err
 			}
-			top, err := heads.lookUpTop(prefix, now)
+			heads.ranking.deletions.countIfLateRead(now)
+			top, _, err := heads.lookUpTop(prefix, now)
 			return Opt[[]KeyValue[K, V]]{top, len(top) > 0}, err
 		}
 	}
@@ -333,13 +334,38 @@ func (r *ranker[G, K, V]) process(in *Record[G, Change[KeyValue[K, V]]]) error {
 	if err != nil {
 		return err
 	}
+	entry := r.top.beginUpdate(in.Key)
+	if entry == nil { // the task has failed
+		return nil
+	}
+	ts := groupChangeTime(r.top, entry, in.Timestamp, internal.deletedRowExpiry.ok)
+	if err := r.keepUntil(ts, entry, prefix); err != nil {
+		return err
+	}
 	if err := r.write(oldKey, None[KeyValue[K, V]](), in.Timestamp); err != nil {
 		return err
 	}
 	if err := r.write(newKey, in.Value.New, in.Timestamp); err != nil {
 		return err
 	}
-	return r.updateTop(in, headers, prefix, oldKey, newKey)
+	return r.updateTop(entry, ts, headers, prefix, oldKey, newKey)
+}
+
+// keepsRemainders reports whether the ranked rows expire and the top has delayed lookups.
+func (r *ranker[G, K, V]) keepsRemainders() bool {
+	return r.top.cache.replaced != nil && r.top.node.trackExpiry != nil
+}
+
+// keepUntil keeps the tops of a group for such lookups, before a change at ts.
+func (r *ranker[G, K, V]) keepUntil(ts moldau.Timestamp, group *cacheEntry[G, []KeyValue[K, V]], prefix []byte) error {
+	if !r.keepsRemainders() || !group.present {
+		return nil
+	}
+	remainder := func(rest timeRange) (Opt[any], moldau.Timestamp, error) {
+		top, firstExpiry, err := r.heads.lookUpTop(prefix, rest.from)
+		return Opt[any]{top, len(top) > 0}, min(firstExpiry, rest.end), err
+	}
+	return r.top.cache.replaced.keepRemainders(group.rawKey, timeRange{group.time, ts}, int(group.size), remainder)
 }
 
 // rankKey returns the key of a row in the ranking, or "" for None.
@@ -384,14 +410,10 @@ func (r *ranker[G, K, V]) warnOfMissingRow(rankKey string) {
 
 // updateTop reads the top of a group again, unless both rank keys of the change are below it.
 func (r *ranker[G, K, V]) updateTop(
-	in *Record[G, Change[KeyValue[K, V]]], headers []Header, prefix []byte, oldKey, newKey string,
+	entry *cacheEntry[G, []KeyValue[K, V]], ts moldau.Timestamp, headers []Header, prefix []byte, oldKey, newKey string,
 ) error {
-	entry := r.top.beginUpdate(in.Key)
-	if entry == nil { // the task has failed
-		return nil
-	}
-	ts := r.top.aggregateTime(entry, in.Timestamp)
-	if len(entry.value) == r.n {
+	// A row below the top moves up when another one expires. Delayed lookups then need the time of its change.
+	if len(entry.value) == r.n && !r.keepsRemainders() {
 		last, err := r.rankKey(prefix, Some(entry.value[r.n-1]))
 		if err != nil {
 			return err

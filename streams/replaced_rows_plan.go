@@ -48,6 +48,7 @@ func (g *flowGraph) addReplacedRows(sub *taskrunner.Subtopology, nodes []*node) 
 		}
 		g.describeReplacedRows(sub, s)
 	}
+	sub.InexactLookups = g.inexactLookups(nodes)
 }
 
 // delaysRecords reports whether n emits records only when the watermark has passed them.
@@ -55,30 +56,81 @@ func (n *node) delaysRecords() bool {
 	return n.holdsRecords() || (n.hasStreamTimeTimers && n.timersMayForward)
 }
 
+// needsReplacedRows reports whether the lookups of n, if it has any, may trail their tables.
+func (n *node) needsReplacedRows() bool {
+	isDelayed := n.hasDelayedInput || n.hasStreamTimeTimers
+	return isDelayed && !n.readsVersionedTable
+}
+
 // readsReplacedRows reports whether reader should see the rows of s as of an earlier time.
 func (g *flowGraph) readsReplacedRows(reader *node, s *storeSpec) bool {
-	isDelayed := reader.hasDelayedInput || reader.hasStreamTimeTimers
-	if !isDelayed || reader.readsVersionedTable {
+	if !reader.needsReplacedRows() {
 		return false
 	}
 	tables := filterNodes(g.tablesLookedUpBy(reader), func(table *node) bool {
 		return slices.Contains(ancestorsInTask(table), s.lookedUpTable)
 	})
-	return len(tables) > 0 && !slices.ContainsFunc(tables, g.lacksRowsByTime)
+	lacksRowsByTime := func(table *node) bool { return g.whyNoRowsByTime(reader, table) != "" }
+	return len(tables) > 0 && !slices.ContainsFunc(tables, lacksRowsByTime)
 }
 
-// lacksRowsByTime reports whether the stored rows of a table and their timestamps do not say what a
-// lookup should find. A final window that looks up the total of its window, for example, means the
-// total at the close, and not at its own last record.
-func (g *flowGraph) lacksRowsByTime(table *node) bool {
-	followsWindowsOrDelay := slices.ContainsFunc(reachable(g.predecessors, table), func(n *node) bool {
-		return n.aggregatesWindows() || n.holdsRecords()
-	})
-	// A lookup in such a table subtracts the expired rows among its current members.
-	hasExpiringMembers := slices.ContainsFunc(ancestorsInTask(table), func(n *node) bool {
-		return n.trackExpiry != nil
-	})
-	return followsWindowsOrDelay || hasExpiringMembers
+// whyNoRowsByTime says why replaced rows would not tell what reader should find in table, with a
+// remedy. It returns "" if they do. A final window that looks up the total of its window, for example,
+// means the total at the close, and not at its own last record.
+func (g *flowGraph) whyNoRowsByTime(reader, table *node) string {
+	for _, n := range reachable(g.predecessors, table) {
+		readsBuffer := n.isSuppression && slices.Contains(reader.stores, n.stores[0])
+		joinsExpiringRows := n.trackExpiry != nil && !n.regroupsRows
+		switch {
+		case n.aggregatesWindows():
+			return n.name + " aggregates windows: look up the windowed table itself, and only windows " +
+				"that have ended by the record's timestamp, or join two windowed tables"
+		case readsBuffer && g.canKeepSuppressedRows(n, reader, table):
+		case readsBuffer || n.holdsRecords():
+			return n.name + " holds back the table's updates: look up a table before that operator"
+		case joinsExpiringRows && slices.Contains(ancestorsInTask(table), n):
+			return n.name + " is a foreign-key join of expiring rows: look up the left table, select the " +
+				"foreign key, and look up the right table"
+		}
+	}
+	return ""
+}
+
+// canKeepSuppressedRows reports whether the due times of a suppression alone decide which of its
+// changes reader should find in table.
+func (g *flowGraph) canKeepSuppressedRows(suppression, reader, table *node) bool {
+	hasOnlyTimeLimit := !suppression.holdsUntilWindowCloses && !suppression.hasMaxRecords
+	behind := g.downstream(suppression)[1:]
+	stored := filterNodes(reachable(g.predecessors, table), g.hasLookedUpStore)
+	readsStoredResults := len(suppression.stores) > 1 || sharesNode(behind, stored)
+	receivesResults := slices.Contains(behind, reader) // each must find its own row, which is due later
+	return hasOnlyTimeLimit && !readsStoredResults && !receivesResults
+}
+
+// inexactLookups returns the delayed lookups among the nodes that find the current rows.
+func (g *flowGraph) inexactLookups(nodes []*node) (all []taskrunner.InexactLookup) {
+	hasHistory := func(s *storeSpec) bool { return s.history != nil }
+	for _, reader := range filterNodes(nodes, (*node).needsReplacedRows) {
+		for _, table := range g.tablesLookedUpBy(reader) {
+			cause := g.whyNoRowsByTime(reader, table)
+			isVersioned := slices.ContainsFunc(table.stores, hasHistory)
+			if cause != "" && !isVersioned && !g.sharesAllDelays(reader, table) {
+				all = append(all, taskrunner.InexactLookup{Operator: reader.name, Table: table.name, Cause: cause})
+			}
+		}
+	}
+	return all
+}
+
+// sharesAllDelays reports whether each operator that delays the records of reader passes them to
+// table at the same moment, as a common SortByTime does.
+func (g *flowGraph) sharesAllDelays(reader, table *node) bool {
+	isShared := func(n *node) bool {
+		return slices.Contains(ancestorsInTask(reader), n) && slices.Contains(ancestorsInTask(table), n)
+	}
+	ownInputs := func(n *node) []*node { return slices.DeleteFunc(g.predecessors(n), isShared) }
+	hasOwnDelay := slices.ContainsFunc(reachable(ownInputs, reader), (*node).delaysRecords)
+	return !hasOwnDelay && !reader.hasStreamTimeTimers
 }
 
 func (g *flowGraph) isValidNewStoreName(name string) bool {

@@ -92,6 +92,25 @@ func (m *groupMembers[K, V]) apply(rowKey string, r *Record[K, Change[V]]) (remo
 	return removed, err
 }
 
+// nextExpiry returns the first expiry in a group after the start of a range, or the end of the range.
+func (m *groupMembers[K, V]) nextExpiry(group K, within timeRange) (moldau.Timestamp, error) {
+	_, prefix, err := m.prefixes(group)
+	if err != nil {
+		return 0, err
+	}
+	keys := rawRange{
+		low:  []byte(prefix + expiryPrefix(within.from-m.ttl.length+1)),
+		high: []byte(prefix + expiryPrefix(within.end-m.ttl.length)),
+	}
+	next := within.end
+	m.cache.scanAt(moldau.NoTimestamp, keys, func(_ KeyValue[string, string], ts moldau.Timestamp, scanErr error) bool {
+		next = m.ttl.expiryOf(ts)
+		err = scanErr
+		return false
+	})
+	return next, err
+}
+
 // expiredBetween returns the encoded values of a group's rows whose expiry is in (after, last], the
 // oldest first. prefix is that of the group's byTimestamp entries.
 func (m *groupMembers[K, V]) expiredBetween(prefix string, after, last moldau.Timestamp) ([]string, error) {

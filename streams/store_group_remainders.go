@@ -64,6 +64,25 @@ func (g *groupRemainders[K, V, A]) lookUp(group K, stored A, now moldau.Timestam
 	return r.aggregate, err
 }
 
+// keepUntil keeps the remainders of a group for delayed lookups, before a change at ts. g and replaced
+// may be nil.
+func (g *groupRemainders[K, V, A]) keepUntil(
+	ts moldau.Timestamp, group *cacheEntry[K, A], replaced *replacedRows,
+) error {
+	if g == nil || replaced == nil || !group.present {
+		return nil
+	}
+	remainder := func(rest timeRange) (Opt[any], moldau.Timestamp, error) {
+		row, err := g.lookUp(group.key, group.value, rest.from)
+		if err != nil {
+			return None[any](), 0, err
+		}
+		end, err := g.members.nextExpiry(group.key, rest)
+		return Opt[any]{g.copyAggregate(row.value), row.ok}, end, err
+	}
+	return replaced.keepRemainders(group.rawKey, timeRange{group.time, ts}, int(group.size), remainder)
+}
+
 // lookUpEarlier implements expiredSubtraction. It cannot use a remainder, which includes later changes.
 func (g *groupRemainders[K, V, A]) lookUpEarlier(
 	group K, earlier A, now moldau.Timestamp, removed []string,

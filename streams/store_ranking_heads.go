@@ -2,6 +2,7 @@ package streams
 
 import (
 	"encoding/binary"
+	"math"
 	"slices"
 	"strings"
 
@@ -68,10 +69,10 @@ func (h *rankingHeads[V]) readTop(prefix []byte) ([]V, error) {
 	return h.read(h.findOrAdd(h.heads, prefix), prefix, moldau.NoTimestamp)
 }
 
-// lookUpTop returns the first n rows of a group that have not expired by now.
-func (h *rankingHeads[V]) lookUpTop(prefix []byte, now moldau.Timestamp) ([]V, error) {
+// lookUpTop returns the first n rows of a group that have not expired by now, and a later time
+// before which none of them expires.
+func (h *rankingHeads[V]) lookUpTop(prefix []byte, now moldau.Timestamp) ([]V, moldau.Timestamp, error) {
 	defer h.clearIfFull()
-	h.ranking.deletions.countIfLateRead(now)
 	now = max(now, 0) // no row expires earlier
 	head := h.findOrAdd(h.lookupHeads, prefix)
 	if now < head.minReadTime {
@@ -82,7 +83,17 @@ func (h *rankingHeads[V]) lookUpTop(prefix []byte, now moldau.Timestamp) ([]V, e
 	}
 	head.minReadTime = max(head.minReadTime, now-head.disorder)
 	h.deleteKeys(head, func(key headKey) bool { return h.ranking.timeToLive.hasExpired(key.time, head.minReadTime) })
-	return h.read(head, prefix, now)
+	top, err := h.read(head, prefix, now)
+	if err != nil {
+		return nil, 0, err
+	}
+	firstExpiry := moldau.Timestamp(math.MaxInt64)
+	for _, key := range head.keys[:head.expiredKeys+len(top)] {
+		if expiry := h.ranking.timeToLive.expiryOf(key.time); expiry > now {
+			firstExpiry = min(firstExpiry, expiry)
+		}
+	}
+	return top, firstExpiry, nil
 }
 
 // read returns the first n rows that have not expired by now, and extends head if it has too few.

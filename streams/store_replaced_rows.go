@@ -18,6 +18,9 @@ import (
 // Each row is a span from its timestamp to that of the update that has replaced it, exclusive. It
 // expires when the watermark of the delayed lookups has passed that end. If a row was not kept, the
 // lookup reads the current one, and lookupOrder counts it as late.
+//
+// Some rows also change without an update, when a member of a group expires or a suppressed change
+// becomes due. Their spans have what lookups see, and not what was stored. See docs/adr/0105.
 type replacedRows struct {
 	spec  *replacedRowsSpec
 	task  *taskrunner.Task
@@ -99,7 +102,7 @@ func (r *replacedRows) loadSizesAndKeys() error {
 // findInitialGap accounts for the updates of the table while the application did not have this store,
 // and for those whose rows the store has lost.
 func (r *replacedRows) findInitialGap(table *taskrunner.Store) error {
-	if !r.clock.IsNew() && !r.task.IsNewlyIncomplete(r.spec.name) {
+	if !r.lacksEarlierRows() {
 		return nil
 	}
 	r.extendGap(r.task.CommittedStreamTime()) // the table does not show its deletions
@@ -108,6 +111,11 @@ func (r *replacedRows) findInitialGap(table *taskrunner.Store) error {
 		r.extendGap(ts)
 		return true, nil
 	})
+}
+
+// lacksEarlierRows reports whether the store is new or has just lost rows.
+func (r *replacedRows) lacksEarlierRows() bool {
+	return r.clock.IsNew() || r.task.IsNewlyIncomplete(r.spec.name)
 }
 
 func (r *replacedRows) extendGap(end moldau.Timestamp) { *r.gapEnd = max(*r.gapEnd, end) }
@@ -227,6 +235,15 @@ func (r *replacedRows) discardAfter(rawKey string, ts moldau.Timestamp) error {
 
 // find returns the row that a key had at ts, or nil.
 func (r *replacedRows) find(rawKey string, ts moldau.Timestamp) (*span[string, any], error) {
+	sp, err := r.firstEndingAfter(rawKey, ts)
+	if sp == nil || sp.start > ts {
+		return nil, err
+	}
+	return sp, nil
+}
+
+// firstEndingAfter returns the first row of a key that was replaced after ts, or nil.
+func (r *replacedRows) firstEndingAfter(rawKey string, ts moldau.Timestamp) (*span[string, any], error) {
 	ks, err := r.spans.lookupRaw(rawKey, rawKey, ts, ts)
 	if ks == nil || err != nil {
 		return nil, err
@@ -235,7 +252,7 @@ func (r *replacedRows) find(rawKey string, ts moldau.Timestamp) (*span[string, a
 		return nil, err
 	}
 	i := ks.searchEnd(ts + 1)
-	if i == len(ks.list) || ks.list[i].start > ts {
+	if i == len(ks.list) {
 		return nil, nil
 	}
 	return ks.list[i], nil
@@ -269,10 +286,48 @@ func (c *entryCache[K, V]) keepReplacedRow(entry *cacheEntry[K, V], value V, del
 	if deletes {
 		r.recordDeletion(entry.rawKey, ts)
 	}
-	if entry.time >= ts {
+	hasExpiringMembers := r.spec.table.trackExpiry != nil // its operator has called keepRemainders
+	if hasExpiringMembers || entry.time >= ts {
 		return nil
 	}
 	return r.add(entry.rawKey, timeRange{entry.time, ts}, value, int(entry.size))
+}
+
+// remainderAt returns a copy of what lookups find for a group at the start of a range. end is the time
+// at which an expiry changes that, or the end of the range.
+type remainderAt = func(timeRange) (row Opt[any], end moldau.Timestamp, err error)
+
+// keepRemainders keeps the rows that lookups find between two changes of a group whose members expire.
+// It must be called before the second one modifies anything.
+func (r *replacedRows) keepRemainders(rawKey string, rest timeRange, size int, remainder remainderAt) error {
+	rest.from = max(rest.from, r.clock.Now())
+	for rest.from < rest.end && r.admit(rest.end) {
+		row, end, err := remainder(rest)
+		if err != nil || !row.ok {
+			return err
+		}
+		if err := r.addUnlessKept(rawKey, timeRange{rest.from, end}, row.value, size); err != nil {
+			return err
+		}
+		rest.from = end
+	}
+	return nil
+}
+
+// addUnlessKept is like add, but the key may have spans that end after the start of the range. If one
+// ends with the range, it stays. Otherwise the update is out of order, or an earlier one has failed.
+func (r *replacedRows) addUnlessKept(rawKey string, valid timeRange, value any, size int) error {
+	kept, err := r.firstEndingAfter(rawKey, valid.from)
+	if err != nil {
+		return err
+	}
+	if kept == nil {
+		return r.add(rawKey, valid, value, size)
+	}
+	if kept.end != valid.end {
+		r.extendGap(max(kept.end, valid.end))
+	}
+	return nil
 }
 
 // discardOutdatedRows must be called for the timestamp of each record that affects entry.

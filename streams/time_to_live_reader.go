@@ -112,8 +112,10 @@ func withoutExpired[K, V any](
 		open: func(task *taskrunner.Task) tableReader[K, V] {
 			remainder := open(task)
 			readTime := taskReadTime(task)
+			cache := t.openCache(task)
+			late := taskLateReads(task)
 			withoutExpiredParts := func(key K, stored Opt[V]) Opt[V] {
-				if !stored.ok {
+				if !stored.ok || precedesCurrentRow(cache, key, late.lookupOrScan()) {
 					return stored
 				}
 				row, err := remainder(key, stored.value, *readTime)
@@ -123,17 +125,43 @@ func withoutExpired[K, V any](
 				return row
 			}
 			// A mappedReader passes each row of another reader through a function.
-			rows := mappedReader[K, V, V]{t.openCache(task), withoutExpiredParts}
+			rows := mappedReader[K, V, V]{cache, withoutExpiredParts}
 			// A read is late if it precedes the highest expiry that a tombstone's header has brought.
 			return lateCountingReader[K, V]{
 				mappedReader:         rows,
-				late:                 taskLateReads(task),
+				late:                 late,
+				replaced:             cache.replaced,
 				operator:             t.out.node.name,
 				readTime:             readTime,
 				highestDeletedExpiry: highestDeletedExpiry(task, t.store),
 			}
 		},
 	}
+}
+
+// precedesCurrentRow reports whether a delayed lookup is older than the last change of key. It then finds
+// a replaced row, which has no expired parts, or counts as late.
+func precedesCurrentRow[K, V any](c *entryCache[K, V], key K, lookup activeLookup) bool {
+	if !c.replaced.serves(lookup) {
+		return false
+	}
+	entry, err := c.find(key)
+	if err != nil {
+		c.replaced.task.Fail(lookup.reader.name, err)
+		return false
+	}
+	return entry.mayHaveHadOtherRowAt(lookup.time)
+}
+
+// groupChangeTime is like aggregateTime for a change of a group. The tombstone of an expired member may
+// follow later changes. It is not out of order, because lookups have ignored that member by themselves.
+func groupChangeTime[K, V any](
+	w *tableWriter[K, V], group *cacheEntry[K, V], ts moldau.Timestamp, isExpiry bool,
+) moldau.Timestamp {
+	if isExpiry && group.present {
+		return max(ts, group.time)
+	}
+	return w.aggregateTime(group, ts)
 }
 
 // warnOfUntrackedRows warns if the store result has rows that are older than the store expiry, from

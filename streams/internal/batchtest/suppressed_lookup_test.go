@@ -13,6 +13,7 @@ import (
 func TestReadsBehindSuppressCountIfTheyMayBeWrong(t *testing.T) {
 	t.Parallel()
 	once := func(rows valueTable) valueTable { return rows.Suppress(millis(100)) }
+	limited := func(rows valueTable) valueTable { return rows.Suppress(millis(100), streams.MaxRecords(10)) }
 	for name, c := range map[string]struct {
 		suppress func(valueTable) valueTable
 		updates  []event
@@ -24,8 +25,13 @@ func TestReadsBehindSuppressCountIfTheyMayBeWrong(t *testing.T) {
 			updates:  []event{rowOfA(10)},
 			lookups:  []event{rowOfA(91)},
 		},
-		"early row": {
+		"row that is not due": {
 			suppress: once,
+			updates:  []event{rowOfA(10)},
+			lookups:  []event{rowOfA(21)},
+		},
+		"early row": {
+			suppress: limited,
 			updates:  []event{rowOfA(10)},
 			lookups:  []event{rowOfA(21)},
 			isLate:   true,
@@ -35,8 +41,13 @@ func TestReadsBehindSuppressCountIfTheyMayBeWrong(t *testing.T) {
 			updates:  []event{rowOfA(10), deletionOfA(200)},
 			lookups:  []event{rowOfA(291)},
 		},
-		"early deletion": {
+		"deletion that is not due": {
 			suppress: once,
+			updates:  []event{rowOfA(10), deletionOfA(200)},
+			lookups:  []event{rowOfA(211)},
+		},
+		"early deletion": {
+			suppress: limited,
 			updates:  []event{rowOfA(10), deletionOfA(200)},
 			lookups:  []event{rowOfA(211)},
 			isLate:   true,

@@ -81,6 +81,7 @@ func (i *Instance) prepareTopics(ctx context.Context) error {
 	i.logUnusedTopics(ctx)
 	i.logAmbiguousNames()
 	i.logSelfFeedingSubtopologies() // their tasks wait for their own output, which is slow
+	i.logInexactLookups()
 	return nil
 }
 

@@ -120,9 +120,18 @@ type Subtopology struct {
 	// a repartition topic. It then advances only after a commit and a poll of the group's offsets.
 	TakesTurns bool
 	TurnCause  string // names the operator that causes the turns, and a remedy
+	// InexactLookups are logged when an instance starts.
+	InexactLookups []InexactLookup
 	// Open builds the operators of one task. For each source it returns a function that creates a
 	// handler for one of the source's topics. Errors are reported through Task.Fail.
 	Open func(*Task) []func(topic string) SourceHandler
+}
+
+// InexactLookup is a delayed lookup in a table that cannot keep its earlier rows.
+type InexactLookup struct {
+	Operator string
+	Table    string
+	Cause    string // includes a remedy
 }
 
 // WritesTo reports whether source is a repartition topic that s writes.

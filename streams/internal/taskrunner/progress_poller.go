@@ -179,6 +179,20 @@ func (i *Instance) logSelfFeedingSubtopologies() {
 	}
 }
 
+// logInexactLookups warns of the lookups that may be wrong although all input is in order.
+func (i *Instance) logInexactLookups() {
+	if i.config.ArrivalOrder { // all lookups find the current row
+		return
+	}
+	for _, sub := range i.plan.Subs {
+		for _, lookup := range sub.InexactLookups {
+			i.config.Logger.Warn("a delayed lookup finds the current row instead of the one at its timestamp, "+
+				"so its result may depend on timing and count as late, even on ordered input",
+				"operator", lookup.Operator, "table", lookup.Table, "cause", lookup.Cause)
+		}
+	}
+}
+
 // poll takes a snapshot and publishes it.
 func (pp *progressPoller) poll(ctx context.Context, now func() time.Time) error {
 	config := &pp.instance.config
