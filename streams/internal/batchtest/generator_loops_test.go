@@ -26,7 +26,11 @@ func TestGeneratedLoops(t *testing.T) {
 	for seed := range *loopSeeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
-			for _, s := range []scenario{{loops: true}, {loops: true, jitter: true}} {
+			ordered := scenario{loops: true}
+			if !generate(seed, ordered).isOrdered() { // the run with jitter covers that
+				ordered = scenario{composed: true}
+			}
+			for _, s := range []scenario{ordered, {loops: true, jitter: true}} {
 				if err := runGenerated(t, seed, s, func(*taskrunner.Plan) {}); err != nil {
 					t.Error(err)
 				}
@@ -76,19 +80,21 @@ func (g *generator) loop(depth int) *generatedStream {
 	updates := withParity(s, 0)
 	readers := withParity(g.stream(depth, false), 1)
 	sums := generatedTable{Table: updates.GroupByKey().Reduce(sum), updates: batchFold(updates.want, sum)}
-	in := loopInput{generator: g, records: 240}
+	sums.text = "sums"
 	var to *generatedStream
+	var name string
 	switch size := 2 + g.Int64N(40); kind {
-	case 4:
-		to = lookUp(readers, in.foreignKeyHistory(sums, sums))
-	case 5:
-		to = lookUp(readers, in.joinWithGroups(sums))
+	case 4, 5:
+		composed := g.composeTable(sums)
+		name = composed.text
+		to = lookUp(readers, composed)
 	case 6:
+		name = "finalWindowsTwice"
 		to = g.lookUpWindowsTwice(readers, updates, size, streams.EmitFinal())
 	default:
+		name = "closedWindowsTwice"
 		to = g.lookUpClosedWindowsTwice(readers, updates, size)
 	}
-	name := []string{"foreignKeyOfItself", "joinedWithGroups", "finalWindowsTwice", "closedWindowsTwice"}[kind-4]
 	to.text = fmt.Sprintf("%s{%s}(%s)", name, s.text, readers.text)
 	to.origins |= s.origins
 	return to

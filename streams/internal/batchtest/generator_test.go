@@ -73,15 +73,18 @@ type generator struct {
 func generate(seed uint64, s scenario) *generator {
 	g := &generator{Rand: rand.New(rand.NewPCG(seed, 0)), scenario: s, b: streams.NewBuilder()}
 	g.keys = 2 + g.IntN(7)
-	if g.IntN(4) == 0 || g.skewed || g.jitter {
+	if (g.IntN(4) == 0 && !g.composed) || g.skewed || g.jitter {
 		g.disorder = 1 + g.Int64N(20)
 	}
 	if g.sorted {
 		g.b.SortInputs(g.duration(g.disorder))
 	}
-	if g.late == someLate {
+	switch {
+	case g.late == someLate:
 		g.addWindowsWithLateOutput()
-	} else {
+	case g.composed:
+		g.addLookupsInComposedTable()
+	default:
 		for range 1 + g.IntN(2) {
 			g.addOutput(1 + g.IntN(3))
 		}

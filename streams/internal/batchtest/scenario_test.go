@@ -35,6 +35,7 @@ type scenario struct {
 	arrivalOrder bool
 	hangs        bool // instances hang during transactions; it needs arrivalOrder
 	loops        bool // many operators have a repartition topic that leads back to their task
+	composed     bool // the only output looks up the tables of composeTable, on ordered input
 	jitter       bool // the records are out of order within the grace period
 	lookups      bool // tables are looked up despite disorder; a wrong result must be counted as late
 	versioned    bool // versioned tables are looked up with a grace period
