@@ -34,7 +34,7 @@ func (g *flowGraph) describeLookupOrder() {
 // hasLookedUpStore reports whether n writes the rows of a table to a store that lookups read.
 func (g *flowGraph) hasLookedUpStore(n *node) bool {
 	writesRows := (n.isTable || n.cogroup != nil) && len(n.stores) > 0
-	return writesRows && slices.ContainsFunc(g.nodes, func(reader *node) bool {
+	return writesRows && !n.hasDerivation && slices.ContainsFunc(g.nodes, func(reader *node) bool {
 		return len(g.tablesLookedUpBy(reader)) > 0 && slices.Contains(reader.stores, n.stores[0])
 	})
 }

@@ -37,6 +37,7 @@ type node struct {
 	onOpen           []func(*taskrunner.Task) // called before a processor is created
 	lateOutputs      []any                    // for each input, the *lateOutput that gets its late records
 	isTable          bool                     // emits table changes
+	hasDerivation    bool                     // lookups compute its rows from other tables, even if it has a store
 	storesRecords    bool                     // added by TableSource or ToTable, without Versioned
 	convertsToStream bool                     // turns table changes into records
 	emitsLateRecords bool                     // added by Late

@@ -115,6 +115,7 @@ func joinTables[K, L, R, O any](
 	if to.supplier != nil || to.lookupSupplier != nil {
 		// This lets a stream-table join compute the row from earlier states of both sides.
 		to.derivation = joinedDerivation(left, right, f)
+		merge.hasDerivation = true
 	}
 	to.materializeIfNamed(o.store)
 	// Both sides may change in one commit, so each must join the value that the other has last

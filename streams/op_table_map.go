@@ -82,6 +82,7 @@ func transformTable[K, V, W any](
 	if to.supplier != nil || to.lookupSupplier != nil {
 		// This lets a stream-table join compute the row from an earlier state of t.
 		to.derivation = mappedDerivation(t, transform)
+		n.hasDerivation = true
 	}
 	// A filter uses old values to omit needless tombstones, but only if t has them without a new
 	// store.

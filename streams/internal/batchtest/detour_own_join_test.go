@@ -113,3 +113,27 @@ func TestViewBehindAJoinWithOwnGroups(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// A lookup computes these rows from the views of both sides, so the order of the stored ones is irrelevant.
+func TestStoredJoinOfExpiringRowsHasNoLateUpdates(t *testing.T) {
+	t.Parallel()
+	stored := streams.Materialized("stored")
+	for name, join := range map[string]func(in loopInput, l, r generatedTable) generatedTable{
+		"join": func(in loopInput, l, r generatedTable) generatedTable { return in.outerJoin(l, r, stored) },
+		"filter": func(in loopInput, l, r generatedTable) generatedTable {
+			return in.filterTable(in.outerJoin(l, r), stored)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			in := newLoopInput(1, 200)
+			rows := in.expiringTable(0, 0 /* grace */)
+			r, _ := in.start(t, lookUp(in.stream(2, 7), join(in, rows, in.regroup(rows))))
+			r.expectFewCommits(60)
+			r.expectLate(0)
+			if err := r.compare(true, r.read); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}
