@@ -192,7 +192,8 @@ func Process[K, V, L, W any](
 	to := newRekeyedStream[L, W](s.b, n, nil /* values */)
 	s.addOrderSensitiveChild(n, n.name, func(t *taskrunner.Task) func(*Record[K, V]) {
 		c := &ProcessorContext[L, W]{task: t, node: n, next: to.out.open(t), copyRecord: recordCopier[L, W]()}
-		p := initProcessor(c, supplier)
+		var p Processor[K, V, L, W]
+		t.AfterOperatorsOpen(func() { p = initProcessor(c, supplier) })
 		copyRecord := recordCopier[K, V]()
 		return func(r *Record[K, V]) {
 			// A timer of the record's key fires first if the record has reached its time.
@@ -225,7 +226,8 @@ func ProcessValues[K, V, W any](
 			copyRecord: recordCopier[K, W](),
 			fixedKey:   true,
 		}
-		p := initProcessor(c, supplier)
+		var p Processor[K, V, K, W]
+		t.AfterOperatorsOpen(func() { p = initProcessor(c, supplier) })
 		copyRecord := recordCopier[K, V]()
 		return func(r *Record[K, V]) {
 			if err := prepareTimers(c.keyTimers, r); err != nil {
@@ -262,7 +264,8 @@ func addProcessorNode[K, V any](s Stream[K, V], prefix string, opts []ProcessOpt
 }
 
 // initProcessor creates a processor and calls its Init method, if any. If that succeeds, it
-// arranges for Close to be called when the task closes.
+// arranges for Close to be called when the task closes. All operators of the task must be open,
+// because Init may read their tables, or forward a record to a join that does.
 func initProcessor[P, K, V any](c *ProcessorContext[K, V], supplier func() P) (p P) {
 	c.clock = c.task.ProcessorClock(c.node.name)
 	c.retiming = c.task.Retiming(c.node.name)

@@ -35,6 +35,10 @@ func (w *Worker) openTask(t *Task) error {
 	t.openDetours()         // prepares the topics through which the task sends records to itself
 	t.openStateCauses()     // restores which records of such topics the state depends on
 	newHandlers := t.sub.Open(t)
+	for _, initialize := range t.initializers {
+		initialize()
+	}
+	t.initializers = nil
 	w.activity.enter(nil)
 	if err := cmp.Or(t.fatal, t.lifecycleError()); err != nil {
 		return err
@@ -72,6 +76,10 @@ func (w *Worker) openTask(t *Task) error {
 	t.setRunning(true) // queries no longer count its stores as stale
 	return nil
 }
+
+// AfterOperatorsOpen makes the task call f once all of its operators are open, before the first record.
+// An operator calls it while it opens. The functions run in the order of those calls.
+func (t *Task) AfterOperatorsOpen(f func()) { t.initializers = append(t.initializers, f) }
 
 // close stops fetching for the task and closes its processors. It returns an error if a processor
 // panics.

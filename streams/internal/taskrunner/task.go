@@ -40,6 +40,8 @@ type Task struct {
 	// newlyIncomplete has the names of the stores that the last commit has left behind its input.
 	newlyIncomplete []string
 
+	initializers []func() // from AfterOperatorsOpen; nil once the task is open
+
 	// The inputs and outputs.
 	inputs []*inputPartition
 	merge  merge            // chooses the input of the next record
