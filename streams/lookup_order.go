@@ -22,6 +22,8 @@ type lookupOrder struct {
 	table    string        // the operator for which late updates are counted
 	replaced *replacedRows // nil unless the table has delayed lookups
 
+	mergesTopics bool // offsets do not order all updates of a key
+
 	// These cover all keys, and are committed with the offsets.
 	highestLookup   *moldau.Timestamp
 	highestUpdate   *moldau.Timestamp
@@ -48,6 +50,7 @@ func taskLookupOrder(task *taskrunner.Task, s *storeSpec) *lookupOrder {
 		o := &lookupOrder{
 			late:            taskLateReads(task),
 			table:           s.lookedUpTable.name,
+			mergesTopics:    s.lookedUpTable.mergesTopics,
 			highestLookup:   task.LookupEntry(s.name + "/lookup"),
 			highestUpdate:   task.LookupEntry(s.name + "/update"),
 			highestDeletion: task.LookupEntry(s.name + "/deletion"),
@@ -153,12 +156,12 @@ func (c *entryCache[K, V]) forgetOrder(entry *cacheEntry[K, V]) {
 }
 
 // checkReplacement counts a record that replaces a row or a tombstone with a higher timestamp. A
-// producer may intend that, but among the tasks that write a topic it is a matter of timing.
+// producer may intend that, but among topics, or the tasks that write one, it is a matter of timing.
 func (c *entryCache[K, V]) checkReplacement(row *cacheEntry[K, V], ts moldau.Timestamp) {
 	if c.order == nil || ts >= c.lastChange(row) {
 		return
 	}
-	if c.order.late.task.IsRecordFromTask() {
+	if c.order.mergesTopics || c.order.late.task.IsRecordFromTask() {
 		c.order.late.countUpdateOutOfOrder(c.order.table)
 	}
 }

@@ -10,6 +10,7 @@ import (
 func (g *flowGraph) describeLookupOrder() {
 	for _, n := range g.nodes {
 		n.feedsLookedUpStore = slices.ContainsFunc(g.downstream(n)[1:], g.hasLookedUpStore)
+		n.mergesTopics = n.storesRecords && n.receivesSeveralTopics()
 		n.isBufferLookedUp = n.isSuppression && len(g.lookupsInStoreOf(n)) > 0
 	}
 	for _, writer := range g.nodes {
@@ -29,6 +30,13 @@ func (g *flowGraph) describeLookupOrder() {
 			writer.stores[0].lookedUpTable = table
 		}
 	}
+}
+
+// receivesSeveralTopics reports whether the input of n may come from more than one topic.
+func (n *node) receivesSeveralTopics() bool {
+	sources := upstreamSourcesInTask(n)
+	hasPattern := func(source *node) bool { return source.sourceSettings.pattern != nil }
+	return len(sources) > 1 || slices.ContainsFunc(sources, hasPattern)
 }
 
 // hasLookedUpStore reports whether n writes the rows of a table to a store that lookups read.

@@ -80,6 +80,7 @@ type node struct {
 	deletesAggregates      bool              // added by AggregateOpt
 	regroupsRows           bool              // an aggregation of a GroupedTable, or a TopN
 	feedsLookedUpStore     bool              // its results reach the store of another table that is looked up
+	mergesTopics           bool              // a table that storesRecords of several sources, or of a topic pattern
 	indexesStragglers      bool              // a table with a stragglerIndex
 	deletesExpiredRows     bool              // a table that deletes its rows by event time
 

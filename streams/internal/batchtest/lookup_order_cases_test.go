@@ -256,3 +256,16 @@ func TestLookupInAViewOfDisorderedUpdatesIsRightOrCounted(t *testing.T) {
 		r.expectLookups([]event{lookup}, []event{rowOfA(90)})
 	}
 }
+
+// No offset orders the records of two topics, so a replay would keep the row with the higher timestamp.
+func TestOlderUpdateFromAMergedTopicIsCounted(t *testing.T) {
+	t.Parallel()
+	in := newLoopInput(1, 0)
+	rows := in.stream().Merge(in.stream().Stream).ToTable()
+	r, _ := in.start(t, &generatedStream{Stream: enrich(in.stream().Stream, rows)})
+	r.sendAt("in0", "a", 2000)
+	r.settle()
+	r.sendAt("in1", "a", 1000)
+	r.settle()
+	r.expectLate(1)
+}
