@@ -79,18 +79,27 @@ func (g *generator) evenTable(depth int) generatedTable {
 	}
 	s := even(g.stream(depth, false))
 	ttl := 1 + g.Int64N(40)
-	return generatedTable{
+	expiring := generatedTable{
 		Table:   s.GroupByKey().Reduce(sum, streams.TimeToLive(g.duration(ttl))),
 		updates: batchExpiringFold(s.want, sum, ttl),
 		text:    fmt.Sprintf("expiringSum[%d](%s)", ttl, s.text),
 	}
+	if g.IntN(2) == 0 {
+		return g.regroup(expiring)
+	}
+	return expiring
 }
 
 func (g *generator) lookUpSuppressed(depth int) *generatedStream {
 	updates := withParity(g.stream(depth, false), 0)
 	limit := 2 + 2*g.Int64N(15)
 	t := updates.GroupByKey().Reduce(sum).Suppress(g.duration(limit))
-	s := withParity(g.stream(depth, false), 1)
+	var s *generatedStream
+	if g.IntN(2) == 0 {
+		s = withParity(g.windows(depth), 1)
+	} else {
+		s = withParity(g.stream(depth, false), 1)
+	}
 	sums := batchFold(updates.want, sum)
 	var want []event
 	for _, e := range s.want {
