@@ -87,7 +87,7 @@ func (g *flowGraph) whyNoRowsByTime(reader, table *node) string {
 				"that have ended by the record's timestamp, or join two windowed tables"
 		case readsBuffer && g.canKeepSuppressedRows(n, reader, table):
 		case readsBuffer || n.holdsRecords():
-			return n.name + " holds back the table's updates: look up a table before that operator"
+			return describeHeldUpdates(n)
 		case joinsExpiringRows && slices.Contains(ancestorsInTask(table), n):
 			return n.name + " is a foreign-key join of expiring rows: look up the left table, select the " +
 				"foreign key, and look up the right table"
@@ -105,32 +105,6 @@ func (g *flowGraph) canKeepSuppressedRows(suppression, reader, table *node) bool
 	readsStoredResults := len(suppression.stores) > 1 || sharesNode(behind, stored)
 	receivesResults := slices.Contains(behind, reader) // each must find its own row, which is due later
 	return hasOnlyTimeLimit && !readsStoredResults && !receivesResults
-}
-
-// inexactLookups returns the delayed lookups among the nodes that find the current rows.
-func (g *flowGraph) inexactLookups(nodes []*node) (all []taskrunner.InexactLookup) {
-	hasHistory := func(s *storeSpec) bool { return s.history != nil }
-	for _, reader := range filterNodes(nodes, (*node).needsReplacedRows) {
-		for _, table := range g.tablesLookedUpBy(reader) {
-			cause := g.whyNoRowsByTime(reader, table)
-			isVersioned := slices.ContainsFunc(table.stores, hasHistory)
-			if cause != "" && !isVersioned && !g.sharesAllDelays(reader, table) {
-				all = append(all, taskrunner.InexactLookup{Operator: reader.name, Table: table.name, Cause: cause})
-			}
-		}
-	}
-	return all
-}
-
-// sharesAllDelays reports whether each operator that delays the records of reader passes them to
-// table at the same moment, as a common SortByTime does.
-func (g *flowGraph) sharesAllDelays(reader, table *node) bool {
-	isShared := func(n *node) bool {
-		return slices.Contains(ancestorsInTask(reader), n) && slices.Contains(ancestorsInTask(table), n)
-	}
-	ownInputs := func(n *node) []*node { return slices.DeleteFunc(g.predecessors(n), isShared) }
-	hasOwnDelay := slices.ContainsFunc(reachable(ownInputs, reader), (*node).delaysRecords)
-	return !hasOwnDelay && !reader.hasStreamTimeTimers
 }
 
 func (g *flowGraph) isValidNewStoreName(name string) bool {

@@ -20,7 +20,7 @@ import (
 // lookup reads the current one, and lookupOrder counts it as late.
 //
 // Some rows also change without an update, when a member of a group expires or a suppressed change
-// becomes due. Their spans have what lookups see, and not what was stored. See docs/adr/0105.
+// becomes due. Their spans have what lookups see, and not what was stored. See docs/adr/0104.
 type replacedRows struct {
 	spec  *replacedRowsSpec
 	task  *taskrunner.Task

@@ -215,22 +215,25 @@ func TestInexactLookupsAreLoggedAtTheStart(t *testing.T) {
 	t.Parallel()
 	suppressed := suppressedTable(10).build
 	for name, c := range map[string]struct {
-		table func(valueStream) valueTable
-		cause string
+		table      func(valueStream) valueTable
+		cause      string
+		affectsAll bool // and not only delayed lookups
 	}{
 		"suppressed":      {table: suppressed},
 		"expiring totals": {table: expiringTotals().build},
 		"suppressed twice": {
-			table: func(s valueStream) valueTable { return suppressed(s).Suppress(millis(10)) },
-			cause: "holds back",
+			table:      func(s valueStream) valueTable { return suppressed(s).Suppress(millis(10)) },
+			cause:      "holds back",
+			affectsAll: true,
 		},
 		"limited buffer": {
 			table: func(s valueStream) valueTable { return s.ToTable().Suppress(millis(10), streams.MaxRecords(1)) },
 			cause: "holds back",
 		},
 		"windows": {
-			table: func(s valueStream) valueTable { return throughFinalWindows(s).ToTable() },
-			cause: "aggregates windows",
+			table:      func(s valueStream) valueTable { return throughFinalWindows(s).ToTable() },
+			cause:      "aggregates windows",
+			affectsAll: true,
 		},
 		"foreign key": {
 			table: func(s valueStream) valueTable {
@@ -245,9 +248,9 @@ func TestInexactLookupsAreLoggedAtTheStart(t *testing.T) {
 			r.start(1, heldLookupPlan(t, c.table, isDelayed), textConfig())
 			log := r.captureLog()
 			r.instances[0].restart()
-			_, warning, warns := strings.Cut(log.String(), "a delayed lookup finds the current row")
-			shouldWarn := isDelayed && c.cause != ""
-			lacksCause := warns && !strings.Contains(warning, c.cause)
+			_, warning, warns := strings.Cut(log.String(), "a lookup finds the current row")
+			shouldWarn := c.affectsAll || (isDelayed && c.cause != "")
+			lacksCause := isDelayed && !strings.Contains(warning, c.cause)
 			if warns != shouldWarn || lacksCause {
 				t.Errorf("%s, delayed %v: logged %q", name, isDelayed, log)
 			}
@@ -262,5 +265,42 @@ func TestLookupBehindTheSortOfItsTableIsNotLogged(t *testing.T) {
 	enrich(sorted, sorted.ToTable()).To("out")
 	if inexact := build(t, b).Plan().Subs[0].InexactLookups; len(inexact) > 0 {
 		t.Errorf("got %v", inexact)
+	}
+}
+
+func TestLookupOfHeldUpdatesIsInexact(t *testing.T) {
+	t.Parallel()
+	suppressed := suppressedTable(10).build
+	finalVersions := func(s valueStream) valueTable {
+		return throughFinalWindows(s).ToTable(streams.Versioned(millis(1000)))
+	}
+	for name, c := range map[string]struct {
+		table     func(valueStream) valueTable
+		opts      []streams.JoinTableOption
+		isInexact bool
+	}{
+		"suppressed":      {table: suppressed},
+		"expiring totals": {table: expiringTotals().build},
+		"copy of a suppressed table": {
+			table:     func(s valueStream) valueTable { return suppressed(s).ToStream().ToTable() },
+			isInexact: true,
+		},
+		"final windows": {table: finalVersions, isInexact: true},
+		"final windows with grace": {
+			table: finalVersions,
+			opts:  []streams.JoinTableOption{streams.Grace(millis(0))},
+		},
+	} {
+		b := streams.NewBuilder().UseJSON()
+		table := c.table(streams.Source(b, "in", serde.String, serde.Int64))
+		records := streams.Source(b, "other", serde.String, serde.Int64)
+		streams.JoinTable(records, table, pair, c.opts...).To("out")
+		isInexact := false
+		for _, sub := range build(t, b).Plan().Subs {
+			isInexact = isInexact || len(sub.InexactLookups) > 0
+		}
+		if isInexact != c.isInexact {
+			t.Errorf("%s: inexact is %v, want %v", name, isInexact, c.isInexact)
+		}
 	}
 }

@@ -127,7 +127,7 @@ type Subtopology struct {
 	Open func(*Task) []func(topic string) SourceHandler
 }
 
-// InexactLookup is a delayed lookup in a table that cannot keep its earlier rows.
+// InexactLookup is a lookup whose result depends on timing even if all input is in order.
 type InexactLookup struct {
 	Operator string
 	Table    string

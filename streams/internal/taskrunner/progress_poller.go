@@ -186,7 +186,7 @@ func (i *Instance) logInexactLookups() {
 	}
 	for _, sub := range i.plan.Subs {
 		for _, lookup := range sub.InexactLookups {
-			i.config.Logger.Warn("a delayed lookup finds the current row instead of the one at its timestamp, "+
+			i.config.Logger.Warn("a lookup finds the current row instead of the one at its timestamp, "+
 				"so its result may depend on timing and count as late, even on ordered input",
 				"operator", lookup.Operator, "table", lookup.Table, "cause", lookup.Cause)
 		}
