@@ -153,6 +153,7 @@ func TestShareGroupStartOffsets(t *testing.T) {
 		if _, err := admin.UpdatePartitions(c.context(), 4, "t"); err != nil {
 			c.t.Fatal(err)
 		}
+		c.awaitISR("t", 3, 3) // the producer may ask any broker
 		c.awaitProgress("3+0", "3+0", "3+0", "0+0")
 		c.produceBatch("t", 3, 2, 1)
 		c.awaitProgress("3+0", "3+0", "3+0", "0+2")
