@@ -44,12 +44,13 @@ type harness struct {
 	config streams.Config
 }
 
-func newHarness(t *testing.T, inputPartitions int) *harness {
+func newHarness(t *testing.T, inputPartitions int, opts ...moldautest.Option) *harness {
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}
 	t.Parallel()
-	cluster := moldautest.Start(t, moldautest.Topics(inputPartitions, "left", "right"), moldautest.Topics(1, "out"))
+	opts = append(opts, moldautest.Topics(inputPartitions, "left", "right"), moldautest.Topics(1, "out"))
+	cluster := moldautest.Start(t, opts...)
 	producer := cluster.Client(t, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	return &harness{
 		Cluster:  cluster,

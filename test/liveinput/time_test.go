@@ -5,8 +5,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau/moldautest"
 	"github.com/moldau/moldau/streams"
 )
 
@@ -83,10 +85,22 @@ func TestManyPartitions(t *testing.T) {
 	h.awaitTotal(minutes * partitions)
 }
 
-// The broker is down for 12 s, while a producer buffers ten records a second.
-func TestOutageIsNotIdleTime(t *testing.T) {
+func TestOutageIsNotIdleTime(t *testing.T) { countDuringOutage(newHarness(t, 2)) }
+
+// The input can still be read while one of three brokers is down, but not written.
+func TestWriteOutageIsNotIdleTime(t *testing.T) {
+	h := newHarness(t, 2, moldautest.Brokers(3))
+	allReplicas := []kadm.AlterConfig{{Name: "min.insync.replicas", Value: new("3")}}
+	responses, err := h.admin.AlterTopicConfigs(t.Context(), allReplicas, "left")
+	h.must(err)
+	h.must(responses[0].Err)
+	countDuringOutage(h)
+}
+
+// countDuringOutage stops broker 1 for 12 s, while a producer buffers ten records a second.
+func countDuringOutage(h *harness) {
 	const records = 200
-	h := newHarness(t, 2)
+	t := h.t
 	h.config.IdleTimeout = 5 * time.Second
 	h.config.AdvanceWhenIdle = true
 	h.start(countValues(streams.Tumbling(time.Second, streams.Grace(2*time.Second)), streams.EmitFinal()))

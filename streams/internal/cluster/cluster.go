@@ -59,6 +59,8 @@ type Cluster interface {
 	// LogStarts returns the log start offsets of partitions, with one request per leader. With an
 	// error, it returns those that it has got.
 	LogStarts(ctx context.Context, partitions []moldau.TopicPartition) (map[moldau.TopicPartition]moldau.Offset, error)
+	// Replication returns the state of the replicas of partitions.
+	Replication(ctx context.Context, partitions []moldau.TopicPartition) (map[moldau.TopicPartition]Replication, error)
 
 	// Produce appends at most one batch per partition with acks=all. There is a result for each
 	// batch, in order, even with an error. A batch that got no response has a retriable code. With
@@ -190,6 +192,12 @@ type Bounds struct {
 	// LeaderEpoch is that of the broker that returned HighWatermark, or NoEpoch. A deposed leader
 	// returns outdated offsets until it learns of its successor.
 	LeaderEpoch ident.LeaderEpoch
+}
+
+// Replication tells whether the records of a producer can reach the readers of a partition.
+type Replication struct {
+	LogEnd        moldau.Offset // of the leader; the records from the high watermark on are not replicated yet
+	IsUnderMinISR bool          // it has fewer in-sync replicas than min.insync.replicas
 }
 
 // PartitionsOf returns the partition of each of the bounds.

@@ -191,23 +191,39 @@ func (c *Cluster) Produce(
 	return appended, err
 }
 
+// offsetKind is an offset of a partition that ListOffsets can return.
+type offsetKind int
+
+const (
+	logStart offsetKind = iota
+	lastStable
+	highWatermark
+	logEnd
+)
+
 // Special ListOffsets timestamps.
 const (
 	latest   = -1
 	earliest = -2
 )
 
+// Special replica IDs. For debuggingReplica, the latest offset is the log end offset.
+const (
+	consumerReplica  = -1
+	debuggingReplica = -2
+)
+
 // Bounds sends three ListOffsets requests in sequence, so the offsets are not an atomic snapshot.
 func (c *Cluster) Bounds(ctx context.Context, partitions []moldau.TopicPartition) ([]cluster.Bounds, error) {
-	starts, err := c.listOffsets(ctx, partitions, earliest, readCommitted)
+	starts, err := c.listOffsets(ctx, partitions, logStart)
 	if err != nil {
 		return nil, err
 	}
-	highs, err := c.listOffsets(ctx, partitions, latest, readUncommitted)
+	highs, err := c.listOffsets(ctx, partitions, highWatermark)
 	if err != nil {
 		return nil, err
 	}
-	ends, err := c.listOffsets(ctx, partitions, latest, readCommitted)
+	ends, err := c.listOffsets(ctx, partitions, lastStable)
 	if err != nil {
 		return nil, err
 	}
@@ -230,7 +246,7 @@ func (c *Cluster) Bounds(ctx context.Context, partitions []moldau.TopicPartition
 // UpdateBounds lists the high watermarks, and then only the offsets that may have changed with them.
 func (c *Cluster) UpdateBounds(ctx context.Context, known []cluster.Bounds) ([]cluster.Bounds, error) {
 	partitions := cluster.PartitionsOf(known)
-	highs, err := c.listOffsets(ctx, partitions, latest, readUncommitted)
+	highs, err := c.listOffsets(ctx, partitions, highWatermark)
 	if err != nil {
 		return nil, err
 	}
@@ -251,7 +267,7 @@ func (c *Cluster) UpdateBounds(ctx context.Context, known []cluster.Bounds) ([]c
 	// must be listed after all the high watermarks. Suppose that a committed record A was appended
 	// before a record B of any partition, and B is below its high watermark. A is then below its
 	// last stable offset, unless an open transaction precedes it.
-	ends, err := c.listOffsets(ctx, partitions, latest, readCommitted)
+	ends, err := c.listOffsets(ctx, partitions, lastStable)
 	if err != nil {
 		return nil, err
 	}
@@ -265,7 +281,7 @@ func (c *Cluster) UpdateBounds(ctx context.Context, known []cluster.Bounds) ([]c
 func (c *Cluster) LogStarts(
 	ctx context.Context, partitions []moldau.TopicPartition,
 ) (map[moldau.TopicPartition]moldau.Offset, error) {
-	listed, err := c.listOffsets(ctx, partitions, earliest, readCommitted)
+	listed, err := c.listOffsets(ctx, partitions, logStart)
 	starts := make(map[moldau.TopicPartition]moldau.Offset, len(listed))
 	for p, start := range listed {
 		starts[p] = start.offset
@@ -288,13 +304,12 @@ type listedOffset struct {
 }
 
 func (c *Cluster) listOffsets(
-	ctx context.Context, partitions []moldau.TopicPartition, at int64, isolation int8,
+	ctx context.Context, partitions []moldau.TopicPartition, kind offsetKind,
 ) (map[moldau.TopicPartition]listedOffset, error) {
 	var mu sync.Mutex
 	offsets := make(map[moldau.TopicPartition]listedOffset, len(partitions))
 	return offsets, fanOut(ctx, c, partitions, itself, func(to route, led []moldau.TopicPartition) error {
-		resp, err := requestBroker[*kmsg.ListOffsetsResponse](ctx, c.client, to,
-			newListOffsetsRequest(led, at, isolation))
+		resp, err := requestBroker[*kmsg.ListOffsetsResponse](ctx, c.client, to, newListOffsetsRequest(led, kind))
 		if err != nil {
 			return err
 		}
@@ -316,10 +331,20 @@ func (c *Cluster) listOffsets(
 	})
 }
 
-func newListOffsetsRequest(partitions []moldau.TopicPartition, at int64, isolation int8) *kmsg.ListOffsetsRequest {
+func newListOffsetsRequest(partitions []moldau.TopicPartition, kind offsetKind) *kmsg.ListOffsetsRequest {
 	r := kmsg.NewPtrListOffsetsRequest()
-	r.ReplicaID = -1 // a consumer
-	r.IsolationLevel = isolation
+	r.ReplicaID = consumerReplica
+	r.IsolationLevel = readUncommitted
+	at := int64(latest)
+	switch kind {
+	case logStart:
+		at = earliest
+	case lastStable:
+		r.IsolationLevel = readCommitted
+	case logEnd:
+		r.ReplicaID = debuggingReplica
+	case highWatermark:
+	}
 	partitionsByTopic(partitions, func(topic string, all []moldau.TopicPartition) {
 		t := kmsg.NewListOffsetsRequestTopic()
 		t.Topic = topic

@@ -10,8 +10,8 @@ import (
 
 // A partition of an input topic is idle if it has had nothing to process for Config.IdleTimeout. It
 // then no longer holds back the watermark. Each instance decides that from its own polls of the
-// committed offsets and end offsets (snapshots). Only time in which it could see all partitions
-// counts, so the timeout starts again after an outage or a restart.
+// committed offsets and end offsets (snapshots). Only time in which it could see all partitions, and
+// producers could write to them, counts. The timeout thus starts again after an outage or a restart.
 
 // markIdlePartitions finds the idle partitions. A backlog, an open transaction, a task that is not
 // running, or an upstream application with pending output keeps a partition active. previous may be nil.
@@ -161,7 +161,8 @@ func (s *progressSnapshot) measureQuietTime(p *partitionProgress, before partiti
 	// the task began a run or skipped a record, and after which it has processed none. The time
 	// since the last record would not do, because the brokers may have been down between two runs.
 	emptySince, isEmpty := p.entries[emptySinceEntry]
-	if isEmpty && s.isAtRunEnd(*p) && p.run.end >= p.HighWatermark {
+	hasNothingAfterRun := s.isAtRunEnd(*p) && p.run.end >= p.HighWatermark
+	if isEmpty && hasNothingAfterRun && !s.hasWriteOutage {
 		p.quiet = s.at.Sub(time.UnixMilli(int64(emptySince)))
 	}
 }

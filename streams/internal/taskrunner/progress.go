@@ -23,9 +23,10 @@ type progressSnapshot struct {
 	futureThreshold moldau.Timestamp // later timestamps are in the future; normally the same as at
 	// noOutageSince is the start of the period in which this instance has seen all partitions
 	// without an interruption.
-	noOutageSince time.Time
-	sources       []trackedSource // in rank order: feeders precede the topics that they feed
-	partitions    map[moldau.TopicPartition]partitionProgress
+	noOutageSince  time.Time
+	hasWriteOutage bool            // an input partition can be read, but not written
+	sources        []trackedSource // in rank order: feeders precede the topics that they feed
+	partitions     map[moldau.TopicPartition]partitionProgress
 	// sourceGroups has, by Flow.Group, the common watermark of the input topics whose records reach
 	// the same operator or output topic.
 	sourceGroups     map[int]groupProgress
@@ -149,6 +150,9 @@ func (s *progressSnapshot) hasAllEnds() bool {
 	}
 	return true
 }
+
+// hasOutage reports whether a partition cannot be read, or an input partition cannot be written.
+func (s *progressSnapshot) hasOutage() bool { return s.hasWriteOutage || !s.hasAllEnds() }
 
 // hasOlderWriter reports whether an instance that knows nothing of lanes may be in the group. If it
 // took over a partition whose lanes are at different offsets, it would process records twice.

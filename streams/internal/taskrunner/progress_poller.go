@@ -28,10 +28,7 @@ const (
 	idlePollInterval    = time.Second
 )
 
-// A partition becomes idle only after it has been observed without records for a while.
-// maxObservationGap is the longest time from the start of one poll to the end of the next that does
-// not interrupt this observation. A longer gap may be an outage that the client has hidden by
-// retrying.
+// maxObservationGap is the longest normal time from the start of one poll to the end of the next.
 const maxObservationGap = idlePollInterval + 1500*time.Millisecond
 
 // progressPoller derives the event-time progress of all tasks of the application from the group's
@@ -52,6 +49,8 @@ type progressPoller struct {
 	offsets     offsetCache
 	discovery   patternDiscovery
 	search      writerSearch
+	writes      writeOutageCheck
+	slowPolls   slowPolls
 	stalls      map[string]writerStall // by topic and writer
 	retired     map[string]bool        // the writers whose groups were deleted, as of the last poll
 	// deniedGroups and deniedInputs have the recent denials, by application and by list of topics.
@@ -207,7 +206,7 @@ func (pp *progressPoller) poll(ctx context.Context, now func() time.Time) error 
 		pp.interrupted = true
 		return err
 	}
-	pp.interrupted = !snapshot.hasAllEnds()
+	pp.interrupted = snapshot.hasOutage()
 	if previous == nil { // the first poll decides which bounded run the instance joins
 		pp.instance.warnIfResumedRunOmitsInput(snapshot)
 	}
@@ -254,25 +253,12 @@ func (pp *progressPoller) fetchWatermarks(
 	if err != nil {
 		return nil, err
 	}
+	snapshot.hasWriteOutage = pp.hasWriteOutage(ctx, previous, snapshot)
 	snapshot.noOutageSince = pp.noOutageSince(previous, snapshot, now())
 	snapshot.trackQuietWriters(previous, config)
 	snapshot.markIdlePartitions(previous, config)
 	snapshot.deriveWatermarks(config)
 	return snapshot, nil
-}
-
-// noOutageSince returns next.noOutageSince. A producer that cannot reach one leader soon stops
-// writing to the others, so a partition without a leader interrupts the observation of all.
-func (pp *progressPoller) noOutageSince(previous, next *progressSnapshot, now time.Time) time.Time {
-	wasInterrupted := pp.interrupted || previous == nil
-	if wasInterrupted || !next.hasAllEnds() {
-		return now
-	}
-	// A test that drives the instance manually moves the clock in large steps, which are no outage.
-	if !pp.instance.manual && now.Sub(previous.at) > maxObservationGap {
-		return now
-	}
-	return previous.noOutageSince
 }
 
 // fetchSnapshot fetches the offsets before the partition bounds, so that the bounds cover all output

@@ -273,7 +273,7 @@ func requestConcurrently(count int, request func(n int)) {
 }
 
 // fetchOffsets adds the applications to u.offsets. The requests share a deadline, because a poll that
-// exceeds maxObservationGap keeps all partitions from becoming idle.
+// exceeds Config.maxPollGap keeps all partitions from becoming idle.
 func (u *upstreamPoll) fetchOffsets(ctx context.Context, applications []string) {
 	limited, cancel := context.WithTimeout(ctx, upstreamTimeout)
 	defer cancel()

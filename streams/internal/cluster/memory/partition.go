@@ -21,6 +21,7 @@ type partition struct {
 	open      []cluster.Aborted // open transactions, each with its producer and first offset
 	aborted   []abortedTxn
 	producers map[ident.ProducerID]producerState
+	fault     ReplicationFault
 }
 
 func newPartition() *partition {
