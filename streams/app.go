@@ -261,7 +261,7 @@ func (a *App) Run(ctx context.Context) error { return a.run(ctx, runUntilCancele
 // are late; see CatchUp.
 //
 // An instance that calls Run cannot share the work. If it keeps the run from completing, RunToEnd
-// returns an error after one or two times Config.SessionTimeout.
+// returns an error once that instance has stayed for its Config.SessionTimeout.
 //
 // RunToEnd closes only this application's windows. Applications that read its output close their last
 // ones when it has no unprocessed input, and its input and output have been quiet for their

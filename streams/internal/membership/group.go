@@ -262,6 +262,7 @@ func (g *Group) Join(ctx context.Context, owned []TaskID) (Assignment, error) {
 		return Assignment{}, err
 	}
 	local.Unbounded = !c.Bounded
+	local.SessionTimeoutMillis = c.SessionTimeout.Milliseconds()
 	local.Producers = c.Producers
 	local.Peers = g.assigned.Peers // the leader aborts the transactions of those that have left
 	summary := c.Topology.Summary()

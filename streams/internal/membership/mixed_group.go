@@ -3,10 +3,10 @@ package membership
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
 // A group is mixed if some members stop at the end of the input and others do not. The bounded run
@@ -18,11 +18,11 @@ import (
 // mixedGroupCheck is the result of the last search for unbounded members.
 type mixedGroupCheck struct {
 	at        time.Time
-	unbounded []string // member IDs
+	firstSeen map[string]time.Time // by the ID of each unbounded member
 }
 
 // checkMixedGroup returns an error if this member is bounded, and an unbounded one has been in the
-// group for a session timeout. One that was killed before this member started is gone by then.
+// group for its own session timeout. One that had stopped before this member started is gone by then.
 func (g *Group) checkMixedGroup(ctx context.Context) error {
 	c := &g.config
 	previous := g.mixedCheck
@@ -32,7 +32,8 @@ func (g *Group) checkMixedGroup(ctx context.Context) error {
 	ctx, cancel := env.WithTimeout(ctx, c.Clock, describeTimeout)
 	defer cancel()
 	members, err := c.Coordinator.Members(ctx, c.Group)
-	g.mixedCheck = mixedGroupCheck{at: c.Clock.Now()}
+	now := c.Clock.Now()
+	g.mixedCheck = mixedGroupCheck{at: now, firstSeen: make(map[string]time.Time)}
 	if err != nil {
 		return nil // the next check starts over
 	}
@@ -43,10 +44,14 @@ func (g *Group) checkMixedGroup(ctx context.Context) error {
 		if !isUnbounded {
 			continue
 		}
-		if slices.Contains(previous.unbounded, id) {
+		since, wasSeen := previous.firstSeen[id]
+		if !wasSeen {
+			since = now
+		}
+		if now.Sub(since) > saturate.Millis(state.SessionTimeoutMillis) {
 			return mixedGroupError{member: id}
 		}
-		g.mixedCheck.unbounded = append(g.mixedCheck.unbounded, id)
+		g.mixedCheck.firstSeen[id] = since
 	}
 	return nil
 }

@@ -34,7 +34,7 @@ func (c *pairCoordinator) Members(context.Context, string) ([]cluster.MemberDesc
 	return []cluster.MemberDescription{{Subscription: first}}, nil
 }
 
-func (c *pairCoordinator) newMember(bounded bool) *Group {
+func (c *pairCoordinator) newMember(bounded bool, sessionTimeout time.Duration) *Group {
 	return New(Config{
 		Coordinator:     c,
 		Topology:        twoTasks{},
@@ -42,31 +42,32 @@ func (c *pairCoordinator) newMember(bounded bool) *Group {
 		Clock:           env.Real().Clock,
 		Logger:          slog.New(slog.DiscardHandler),
 		Bounded:         bounded,
-		SessionTimeout:  10 * time.Second,
+		SessionTimeout:  sessionTimeout,
 		RefreshInterval: time.Hour,
 	})
 }
 
 func TestBoundedMemberLeavesMixedGroup(t *testing.T) {
 	t.Parallel()
+	const firstTimeout = time.Minute
 	for name, test := range map[string]struct {
 		firstBounded, secondBounded bool
 		firstStays                  time.Duration
 		wantError                   bool
 	}{
 		"beside an unbounded member": {secondBounded: true, firstStays: time.Hour, wantError: true},
-		"beside a killed member":     {secondBounded: true, firstStays: 10 * time.Second},
+		"beside a stopped member":    {secondBounded: true, firstStays: firstTimeout},
 		"both bounded":               {firstBounded: true, secondBounded: true, firstStays: time.Hour},
 		"both unbounded":             {firstStays: time.Hour},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c := &pairCoordinator{fixture: &fixture{Cluster: memory.New()}, leavesAt: time.Now().Add(test.firstStays)}
-			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			ctx, cancel := context.WithTimeout(t.Context(), 2*firstTimeout)
 			defer cancel()
-			if _, err := c.newMember(test.firstBounded).Join(ctx, nil); err != nil {
+			if _, err := c.newMember(test.firstBounded, firstTimeout).Join(ctx, nil); err != nil {
 				t.Fatal(err)
 			}
-			if err := c.newMember(test.secondBounded).Run(ctx); (err != nil) != test.wantError {
+			if err := c.newMember(test.secondBounded, 10*time.Second).Run(ctx); (err != nil) != test.wantError {
 				t.Errorf("%s: Run returned %v", name, err)
 			}
 		})

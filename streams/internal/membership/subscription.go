@@ -19,6 +19,8 @@ type State struct {
 	Endpoint string `json:"endpoint,omitempty"`
 	// Unbounded is set if the member does not stop at the end of the input. Earlier versions omit it.
 	Unbounded bool `json:"unbounded,omitempty"`
+	// SessionTimeoutMillis is how long the member stays in the group after it has stopped without leaving.
+	SessionTimeoutMillis int64 `json:"sessionTimeoutMs,omitempty"`
 	// Positions has the sum of the changelog positions of each task that has local state.
 	Positions map[TaskID]moldau.Offset `json:"positions,omitempty"`
 	// CaughtUp has the running tasks, and the standby tasks that are within the acceptable lag.
