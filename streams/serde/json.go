@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"reflect"
 	"strings"
+
+	"github.com/moldau/moldau/streams/internal/jsonutf8"
 )
 
 // JSON returns a serde that uses encoding/json. Like JSON libraries in other languages, it does not
@@ -74,10 +76,10 @@ func checkJSONType(t reflect.Type, isAddressable, key bool, seen map[jsonVisit]b
 	}
 	seen[visit] = true
 	pointer := reflect.PointerTo(t)
-	if !hasMarshaler(pointer) {
+	if !jsonutf8.HasMarshaler(pointer) {
 		return checkJSONContents(t, isAddressable, key, seen)
 	}
-	if isAddressable || hasMarshaler(t) {
+	if isAddressable || jsonutf8.HasMarshaler(t) {
 		return nil
 	}
 	// The marshaler is ignored, but an unmarshaler is not, and it expects what the marshaler writes.
@@ -98,7 +100,7 @@ func checkJSONContents(t reflect.Type, isAddressable, key bool, seen map[jsonVis
 	case reflect.Map:
 		// A key is never addressable, but it is decoded through a pointer.
 		keyPointer := reflect.PointerTo(t.Key())
-		ignoresMarshaler := hasMarshaler(keyPointer) && !hasMarshaler(t.Key())
+		ignoresMarshaler := jsonutf8.HasMarshaler(keyPointer) && !jsonutf8.HasMarshaler(t.Key())
 		if ignoresMarshaler && keyPointer.Implements(reflect.TypeFor[encoding.TextUnmarshaler]()) {
 			return fmt.Errorf("JSON would not restore the keys of %v: give their MarshalText a value receiver", t)
 		}
@@ -133,11 +135,6 @@ func checkJSONContents(t reflect.Type, isAddressable, key bool, seen map[jsonVis
 			"json.Unmarshaler, or tag it `json:\"-\"` to omit it", omitted, t)
 	}
 	return nil
-}
-
-// hasMarshaler reports whether the method set of t has a marshaler that encoding/json knows.
-func hasMarshaler(t reflect.Type) bool {
-	return t.Implements(reflect.TypeFor[json.Marshaler]()) || t.Implements(reflect.TypeFor[encoding.TextMarshaler]())
 }
 
 // hasUnmarshaler reports whether the method set of t has an unmarshaler that encoding/json knows.

@@ -56,9 +56,7 @@ func (m stringMapper) updateItems(v reflect.Value) (isChanged bool) {
 }
 
 func (m stringMapper) updateFields(v reflect.Value) (isChanged bool) {
-	pointer := reflect.PointerTo(v.Type())
-	encodesItself := pointer.Implements(reflect.TypeFor[json.Marshaler]()) ||
-		pointer.Implements(reflect.TypeFor[encoding.TextMarshaler]())
+	encodesItself := HasMarshaler(reflect.PointerTo(v.Type()))
 	for f, value := range v.Fields() {
 		isVisible := f.IsExported() || f.Anonymous || encodesItself
 		if !isVisible || f.Tag.Get("json") == "-" {
@@ -112,4 +110,9 @@ func (m stringMapper) copyValue(v reflect.Value) (_ reflect.Value, isChanged boo
 	copied := reflect.New(v.Type()).Elem()
 	copied.Set(v)
 	return copied, m.update(copied)
+}
+
+// HasMarshaler reports whether the method set of t has a marshaler that encoding/json knows.
+func HasMarshaler(t reflect.Type) bool {
+	return t.Implements(reflect.TypeFor[json.Marshaler]()) || t.Implements(reflect.TypeFor[encoding.TextMarshaler]())
 }
