@@ -80,7 +80,7 @@ func (n *node) looksUpReceivedRows(side *node) bool {
 func (n *node) hasTableWithClock() bool {
 	hasWindows := slices.ContainsFunc(n.sideStores, func(s *storeSpec) bool { return s.timeSuffixSize > 0 })
 	return hasWindows || slices.ContainsFunc(ancestorsInTask(n), func(table *node) bool {
-		hasExpiringRows := table.deletesExpiredRows || table.trackExpiry != nil
+		hasExpiringRows := table.deletesExpiredRows || table.hasExpiringInput()
 		return hasExpiringRows || (table.isTable && table.emitsByClock())
 	})
 }

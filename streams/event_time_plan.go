@@ -380,7 +380,7 @@ func (n *node) describeCommittedTimes(sub *taskrunner.Subtopology, op *taskrunne
 	// seen, of a timer that has passed, or of an upstream row's expiry. The last applies to tables
 	// such as those of ToTable, GroupTable and TopN. It is an upper bound, because it counts them
 	// even if no upstream row has a time to live. A sort commits its sequence number there.
-	mayGetExpiryTombstones := n.trackExpiry != nil || n.learnsExpiryFromTombstones
+	mayGetExpiryTombstones := n.hasExpiringInput() || n.learnsExpiryFromTombstones
 	for _, s := range n.stores {
 		if s.viewOf != "" || s.holdsTimers || mayGetExpiryTombstones || n.isSort() {
 			sub.CommittedTimes = append(sub.CommittedTimes, s.name)

@@ -26,18 +26,19 @@ func (g *flowGraph) whyInexact(reader, table *node) string {
 		return slices.Contains(ancestorsInTask(reader), n) && slices.Contains(ancestorsInTask(table), n)
 	}
 	ownInputs := func(n *node) []*node { return slices.DeleteFunc(g.predecessors(n), isShared) }
-	isVersioned := slices.ContainsFunc(table.stores, func(s *storeSpec) bool { return s.history != nil })
 	hasOwnDelay := slices.ContainsFunc(reachable(ownInputs, reader), (*node).delaysRecords)
 	isDelayed := hasOwnDelay || reader.hasStreamTimeTimers
-	if isDelayed && reader.needsReplacedRows() && !isVersioned {
-		return g.whyNoRowsByTime(reader, table)
+	if isDelayed && reader.needsReplacedRows() && !reader.readsHistoryOf(table) {
+		if cause := g.whyNoRowsByTime(reader, table); cause != "" {
+			return cause
+		}
 	}
 	if reader.holdsRecords() { // a join with Grace waits for its table
 		return ""
 	}
 	for _, stored := range filterNodes(reachable(ownInputs, table), g.hasLookedUpStore) {
 		upstream := reachable(ownInputs, ownInputs(stored)...)
-		if holders := filterNodes(upstream, (*node).holdsRecords); len(holders) > 0 {
+		if holders := filterNodes(upstream, (*node).delaysRecords); len(holders) > 0 {
 			return describeHeldUpdates(holders[0])
 		}
 	}

@@ -100,12 +100,12 @@ type node struct {
 	hasMaxRecords       bool // it is a suppression that emits early when its buffer is full
 	isBufferLookedUp    bool // lookups read the updates that this suppression holds
 
-	// Its part in a delayedView, through which a join reads a table as it was before its latest
-	// updates. The table can then run ahead of the join. Each update sends a marker through a
-	// topic, and becomes visible to the join when that marker returns.
+	// Its part in a delayedView, through which a join or a processor reads a table as it was before
+	// its latest updates. The table can then run ahead of that reader. Each update sends a marker
+	// through a topic, and becomes visible when that marker returns.
 	addView             func()        // lets the tables that it reads run ahead of it; may be nil
 	storedTables        []storedTable // from which a join or a processor computes the rows that it reads
-	viewStores          []*storeSpec  // of the views of the stored tables that the join reads
+	viewStores          []*storeSpec  // of the views of its storedTables
 	readsDerivedTable   bool          // its table is derived, and it computes each row from the stored tables
 	readsVersionHistory bool          // it needs no view, because its versioned table keeps the history for it
 	emitsForMarkers     bool          // each marker of its view causes output, so none may be lost
@@ -128,6 +128,9 @@ type node struct {
 
 // aggregatesWindows reports whether n is a windowed aggregation or a TopNWindows.
 func (n *node) aggregatesWindows() bool { return n.windowGrace != nil }
+
+// hasExpiringInput reports whether n is a GroupTable, TopN or foreign-key join of rows with a time to live.
+func (n *node) hasExpiringInput() bool { return n.trackExpiry != nil }
 
 // storeNames returns the stores that descriptions and diagrams show for n.
 func (n *node) storeNames() (names []string) {

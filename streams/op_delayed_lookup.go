@@ -106,7 +106,7 @@ func (t Table[K, V]) storedTables() []storedTable {
 func (t Table[K, V]) supportsView() bool {
 	// trackExpiry is set for a GroupTable, TopN or foreign-key join of expiring rows. A view stores
 	// the old value of each change, so that must be exactly the value last emitted.
-	ranksOrJoinsExpiringRows := t.out.node.trackExpiry != nil && t.openSubtraction == nil
+	ranksOrJoinsExpiringRows := t.out.node.hasExpiringInput() && t.openSubtraction == nil
 	return !ranksOrJoinsExpiringRows && t.hasExactOldValues()
 }
 

@@ -203,7 +203,7 @@ func aggregateTable[K, V, A any](
 			}
 			agg := Opt[A]{row.value, row.present}
 			ts := groupChangeTime(writer, row, r.Timestamp, internal.deletedRowExpiry.ok)
-			if err := remainders.keepUntil(ts, row, writer.cache.replaced); err != nil {
+			if err := remainders.keepReplaced(ts, row, writer.cache.replaced); err != nil {
 				task.Fail(t.out.node.name, err)
 				return
 			}

@@ -88,6 +88,8 @@ func (g *flowGraph) whyLookupIsWrong(sort, reader, table *node) string {
 	delaysTable := slices.Contains(sorted, table)
 	delaysStream := slices.Contains(sorted, reader)
 	switch {
+	case delaysTable && !delaysStream && reader.isUserProcessor:
+		return "would miss the rows that " + sort.name + " still holds: use Builder.SortInputs instead"
 	case delaysTable && !delaysStream:
 		return "would miss the rows that " + sort.name + " still holds: use Builder.SortInputs instead, " +
 			"or a join with Grace and a Versioned table"
@@ -119,10 +121,14 @@ func (g *flowGraph) mayTrailTable(reader, table *node) bool {
 	if !reader.isUserProcessor {
 		return reader.readsVersionedTable
 	}
-	isVersioned := slices.ContainsFunc(reader.stores, func(s *storeSpec) bool {
+	return reader.readsHistoryOf(table) || !slices.ContainsFunc(reachable(g.predecessors, table), (*node).isSort)
+}
+
+// readsHistoryOf reports whether n reads table from a versioned store.
+func (n *node) readsHistoryOf(table *node) bool {
+	return slices.ContainsFunc(n.stores, func(s *storeSpec) bool {
 		return s.history != nil && len(usersOf(s, ancestorsInTask(table))) > 0
 	})
-	return isVersioned || !slices.ContainsFunc(reachable(g.predecessors, table), (*node).isSort)
 }
 
 // whereOrderIsLost returns a merge or an internal topic between sort and an operator that needs its order, or

@@ -85,7 +85,9 @@ func (o *suppressionOrder) recordEmission(rawKey string, change suppressedRecord
 }
 
 func (o *suppressionOrder) keepPriorValue(rawKey string, change suppressedRecord, due moldau.Timestamp) {
-	if change.new == nil {
+	// Even an update may stand for a deletion and a new row. A scan between the two does not find the
+	// key in the table before the suppression.
+	if change.prior != nil {
 		o.replaced.recordDeletion(rawKey, due)
 	}
 	kept := suppressedRecord{prior: change.prior, time: change.time}
@@ -183,7 +185,7 @@ func (r *suppressedReader[K, V]) checkLookup(key K, which rowValue) error {
 	return nil
 }
 
-// withDeletedKeys adds the keys to rows whose deletion was due only after the time of a delayed scan.
+// withDeletedKeys adds the keys to rows whose deletion may have been held back at the time of a delayed scan.
 func (r *suppressedReader[K, V]) withDeletedKeys(
 	rows iter.Seq2[KeyValue[K, V], error], keys keyRange[K],
 ) iter.Seq2[KeyValue[K, V], error] {

@@ -206,7 +206,6 @@ func (t *topN[G, K, V]) hideExpiredRows(ranked GroupedTable[G, KeyValue[K, V]]) 
 			if err != nil {
 				return None[[]KeyValue[K, V]](), err
 			}
-			heads.ranking.deletions.countIfLateRead(now)
 			top, _, err := heads.lookUpTop(prefix, now)
 			return Opt[[]KeyValue[K, V]]{top, len(top) > 0}, err
 		}
@@ -339,7 +338,7 @@ func (r *ranker[G, K, V]) process(in *Record[G, Change[KeyValue[K, V]]]) error {
 		return nil
 	}
 	ts := groupChangeTime(r.top, entry, in.Timestamp, internal.deletedRowExpiry.ok)
-	if err := r.keepUntil(ts, entry, prefix); err != nil {
+	if err := r.keepReplacedTops(ts, entry, prefix); err != nil {
 		return err
 	}
 	if err := r.write(oldKey, None[KeyValue[K, V]](), in.Timestamp); err != nil {
@@ -351,14 +350,11 @@ func (r *ranker[G, K, V]) process(in *Record[G, Change[KeyValue[K, V]]]) error {
 	return r.updateTop(entry, ts, headers, prefix, oldKey, newKey)
 }
 
-// keepsRemainders reports whether the ranked rows expire and the top has delayed lookups.
-func (r *ranker[G, K, V]) keepsRemainders() bool {
-	return r.top.cache.replaced != nil && r.top.node.trackExpiry != nil
-}
-
-// keepUntil keeps the tops of a group for such lookups, before a change at ts.
-func (r *ranker[G, K, V]) keepUntil(ts moldau.Timestamp, group *cacheEntry[G, []KeyValue[K, V]], prefix []byte) error {
-	if !r.keepsRemainders() || !group.present {
+// keepReplacedTops keeps the tops of a group for delayed lookups, before a change at ts.
+func (r *ranker[G, K, V]) keepReplacedTops(
+	ts moldau.Timestamp, group *cacheEntry[G, []KeyValue[K, V]], prefix []byte,
+) error {
+	if !r.top.cache.replaced.hasExpiringMembers() || !group.present {
 		return nil
 	}
 	remainder := func(rest timeRange) (Opt[any], moldau.Timestamp, error) {
@@ -412,8 +408,9 @@ func (r *ranker[G, K, V]) warnOfMissingRow(rankKey string) {
 func (r *ranker[G, K, V]) updateTop(
 	entry *cacheEntry[G, []KeyValue[K, V]], ts moldau.Timestamp, headers []Header, prefix []byte, oldKey, newKey string,
 ) error {
-	// A row below the top moves up when another one expires. Delayed lookups then need the time of its change.
-	if len(entry.value) == r.n && !r.keepsRemainders() {
+	// A lookup sees a row below the top when another one has expired, so it needs the time of that row's change.
+	showsLowerRows := r.top.cache.order != nil && r.top.node.hasExpiringInput()
+	if len(entry.value) == r.n && !showsLowerRows {
 		last, err := r.rankKey(prefix, Some(entry.value[r.n-1]))
 		if err != nil {
 			return err

@@ -80,12 +80,14 @@ func (g *flowGraph) readsReplacedRows(reader *node, s *storeSpec) bool {
 func (g *flowGraph) whyNoRowsByTime(reader, table *node) string {
 	for _, n := range reachable(g.predecessors, table) {
 		readsBuffer := n.isSuppression && slices.Contains(reader.stores, n.stores[0])
-		joinsExpiringRows := n.trackExpiry != nil && !n.regroupsRows
+		if readsBuffer && g.canKeepSuppressedRows(n, reader, table) {
+			continue
+		}
+		joinsExpiringRows := n.hasExpiringInput() && !n.regroupsRows
 		switch {
 		case n.aggregatesWindows():
 			return n.name + " aggregates windows: look up the windowed table itself, and only windows " +
 				"that have ended by the record's timestamp, or join two windowed tables"
-		case readsBuffer && g.canKeepSuppressedRows(n, reader, table):
 		case readsBuffer || n.holdsRecords():
 			return describeHeldUpdates(n)
 		case joinsExpiringRows && slices.Contains(ancestorsInTask(table), n):

@@ -64,12 +64,12 @@ func (g *groupRemainders[K, V, A]) lookUp(group K, stored A, now moldau.Timestam
 	return r.aggregate, err
 }
 
-// keepUntil keeps the remainders of a group for delayed lookups, before a change at ts. g and replaced
+// keepReplaced keeps the remainders of a group for delayed lookups, before a change at ts. g and replaced
 // may be nil.
-func (g *groupRemainders[K, V, A]) keepUntil(
+func (g *groupRemainders[K, V, A]) keepReplaced(
 	ts moldau.Timestamp, group *cacheEntry[K, A], replaced *replacedRows,
 ) error {
-	if g == nil || replaced == nil || !group.present {
+	if g == nil || !replaced.hasExpiringMembers() || !group.present {
 		return nil
 	}
 	remainder := func(rest timeRange) (Opt[any], moldau.Timestamp, error) {
@@ -146,15 +146,27 @@ func (g *groupRemainders[K, V, A]) apply(
 		return removed, nil
 	}
 	removed, err = g.members.apply(string(rowKey.value), change)
-	old, added := change.Value.Old, change.Value.New
-	addsExpiredRow := added.ok && g.members.ttl.expiryOf(change.Timestamp) <= r.readTime
-	// Only a lookup can start a remainder, because that needs the stored aggregate.
-	needsLookup := !isCached || isNewAggregate || (addsExpiredRow && r.expired == 0)
-	matchesMembers := old.ok == removed.ok // not so for an untracked row or a repeated change
-	if err != nil || needsLookup || !matchesMembers {
+	if err != nil {
 		return removed, err
 	}
+	matchesMembers := change.Value.Old.ok == removed.ok // not so for an untracked row or a repeated change
+	if isCached && matchesMembers && !isNewAggregate {
+		g.update(prefix, r, change, removed)
+	}
+	return removed, nil
+}
+
+// update applies a change to a remainder that was taken, and puts that back. removed is the member that
+// the change replaces.
+func (g *groupRemainders[K, V, A]) update(
+	prefix string, r groupRemainder[A], change *Record[K, Change[V]], removed Opt[groupMember],
+) {
+	old, added := change.Value.Old, change.Value.New
+	addsExpiredRow := added.ok && g.members.ttl.expiryOf(change.Timestamp) <= r.readTime
 	hasAggregate := r.expired > 0
+	if addsExpiredRow && !hasAggregate { // only a lookup can start one, because that needs the stored aggregate
+		return
+	}
 	if old.ok && removed.value.expiry <= r.readTime {
 		r.expired--
 	} else if old.ok && r.aggregate.ok {
@@ -166,7 +178,6 @@ func (g *groupRemainders[K, V, A]) apply(
 		r.aggregate = g.add(change.Key, added.value, r.aggregate)
 	}
 	g.put(prefix, r)
-	return removed, nil
 }
 
 // take removes a remainder until it is put back, so that a failure cannot leave it partly updated.

@@ -193,7 +193,7 @@ func (r *replacedRows) recordDeletion(rawKey string, ts moldau.Timestamp) {
 	if !found {
 		r.deletedKeys = slices.Insert(r.deletedKeys, i, deletedKey{rawKey: rawKey})
 	}
-	r.deletedKeys[i].time = ts
+	r.deletedKeys[i].time = max(r.deletedKeys[i].time, ts)
 }
 
 func (r *replacedRows) searchDeleted(rawKey string) (i int, found bool) {
@@ -286,12 +286,15 @@ func (c *entryCache[K, V]) keepReplacedRow(entry *cacheEntry[K, V], value V, del
 	if deletes {
 		r.recordDeletion(entry.rawKey, ts)
 	}
-	hasExpiringMembers := r.spec.table.trackExpiry != nil // its operator has called keepRemainders
-	if hasExpiringMembers || entry.time >= ts {
+	if r.hasExpiringMembers() || entry.time >= ts {
 		return nil
 	}
 	return r.add(entry.rawKey, timeRange{entry.time, ts}, value, int(entry.size))
 }
+
+// hasExpiringMembers reports whether the table's rows are groups of expiring rows. Its operator then keeps
+// them with keepRemainders. r may be nil.
+func (r *replacedRows) hasExpiringMembers() bool { return r != nil && r.spec.table.hasExpiringInput() }
 
 // remainderAt returns a copy of what lookups find for a group at the start of a range. end is the time
 // at which an expiry changes that, or the end of the range.

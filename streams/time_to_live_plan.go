@@ -139,7 +139,7 @@ func (p expiryPlan) prepareLookup(reader, table *node) {
 		}
 	// A GroupTable, TopN or foreign-key join can leave out the expired rows of the tables that it
 	// derives from, provided that those rows still have the timestamps from which they expire.
-	case table.trackExpiry != nil && p.strongestEffect(table.derivedFrom) == expiresByKey:
+	case table.hasExpiringInput() && p.strongestEffect(table.derivedFrom) == expiresByKey:
 		table.trackExpiry()
 	default:
 		p.b.addError("%s would give other results in a live run than in a replay, because it looks up %s, which "+

@@ -194,6 +194,39 @@ func TestDelayedLookupsInTablesThatChangeWithTime(t *testing.T) {
 	}
 }
 
+// The suppression emits one update for a deletion and the next row. The timer is due between the two.
+func TestDelayedScanFindsARowWhoseDeletionWasSuppressed(t *testing.T) {
+	t.Parallel()
+	for read := range 3 {
+		b := streams.NewBuilder()
+		rows := suppressedTable(30).build(streams.Source(b, "in", serde.String, serde.Int64))
+		readInTimers(b, rows, read).To("out")
+		r := newTextRun(t, 1)
+		r.start(1, build(t, b).Plan(), textConfig())
+		r.sendEach("in", versionOfA(10))
+		r.sendEach("other", rowOfA(75))
+		r.sendEach("in", deletionOfA(100), versionOfA(110), event{"b", newValue(200, 1)}, event{"b", newValue(202, 1)})
+		r.sendEach("other", event{"c", newValue(301, 1)}, event{"c", newValue(303, 1)})
+		r.expectLookups([]event{rowOfA(105)}, []event{versionOfA(10)})
+	}
+}
+
+func TestLookupThatSeesALaterRowBelowAnExpiredTopIsCounted(t *testing.T) {
+	t.Parallel()
+	oldestLiveRow := func(s valueStream) valueTable {
+		rows := s.ToTable(streams.TimeToLive(millis(20), streams.Grace(millis(100))))
+		top := streams.TopN(rows, 1, func(_ string, v int64) (string, int64) { return "a", -v })
+		top = top.WithValueSerde(serde.JSON[[]streams.KeyValue[string, int64]]())
+		return streams.MapTable(top, hashOfTop)
+	}
+	r := newTextRun(t, 1)
+	lookupShape{table: oldestLiveRow}.start(r, 0 /* cacheBytes */)
+	r.sendEach("in", rowOfA(10), event{"b", newValue(40, 1)})
+	r.expectLate(0)
+	r.sendEach("other", rowOfA(35))
+	r.expectOutOfOrder()
+}
+
 func TestLookupIsCountedIfATimedTableHasNotKeptItsRow(t *testing.T) {
 	t.Parallel()
 	for name, table := range timedTables() {
@@ -274,6 +307,11 @@ func TestLookupOfHeldUpdatesIsInexact(t *testing.T) {
 	finalVersions := func(s valueStream) valueTable {
 		return throughFinalWindows(s).ToTable(streams.Versioned(millis(1000)))
 	}
+	timeouts := func(s valueStream) valueTable {
+		p := timeoutProcessor{timers: streams.NewTimers("timers", serde.String), timeout: 30}
+		supplier := func() streams.Processor[string, int64, string, int64] { return new(p) }
+		return streams.Process(s, supplier, streams.WithStores(p.timers)).ToTable()
+	}
 	for name, c := range map[string]struct {
 		table     func(valueStream) valueTable
 		opts      []streams.JoinTableOption
@@ -285,6 +323,7 @@ func TestLookupOfHeldUpdatesIsInexact(t *testing.T) {
 			table:     func(s valueStream) valueTable { return suppressed(s).ToStream().ToTable() },
 			isInexact: true,
 		},
+		"timers":        {table: timeouts, isInexact: true},
 		"final windows": {table: finalVersions, isInexact: true},
 		"final windows with grace": {
 			table: finalVersions,
