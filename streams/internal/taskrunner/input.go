@@ -254,7 +254,7 @@ func (in *Input) readRecord() (bool, error) {
 		in.clock.hasBatchStart = false
 		in.clock.hasAppendTime = b.IsLogAppendTime()
 		// With a large backlog, the watermark follows the records at once, so that windows close.
-		in.clock.backlog = in.queue.lastStableOffset()-from.Offset >= minBacklog
+		in.clock.backlog.measure(from.Offset, in.queue.lastStableOffset())
 		if err := in.openBatch(&in.cursor, b); err != nil {
 			return false, err
 		}

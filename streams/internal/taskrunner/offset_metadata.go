@@ -105,7 +105,7 @@ func maxPartitionBytes(source Source, lanes int) int {
 		n += entryBytes(initialPartitionsEntry)
 	}
 	if source.Flow.Sort != nil {
-		n += entryBytes(bufferedRecordsEntry) + entryBytes(lastTimeEntry)
+		n += entryBytes(bufferedRecordsEntry) + entryBytes(unreadLimitEntry)
 	}
 	return n + minProducerBytes
 }
@@ -254,7 +254,7 @@ func (p *inputPartition) prepareMetadata(ofTask map[string]*moldau.Timestamp, op
 	}
 	if p.sorter != nil {
 		all[bufferedRecordsEntry] = moldau.Timestamp(p.sorter.buffer.count)
-		all[lastTimeEntry] = p.sorter.lastTime
+		all[unreadLimitEntry] = p.sorter.lastTime
 	}
 	p.committedProgress = p.progress() // kept to tell whether there is anything new to commit
 	// Metadata that is too large is packed into a format that Kafka Streams cannot read.

@@ -99,14 +99,14 @@ func (r *jumpRun) add(at moldau.Timestamp) {
 	r.records++
 }
 
-// advance makes the record with timestamp at the last one. watermark is that of the partition, which
-// is ahead of the producer's time if the partition has been idle. now is the wall-clock time.
-func (t *producerTime) advance(at, watermark, now moldau.Timestamp) {
+// advance makes the record with timestamp at the last one. followed is the time of the other partitions
+// that this one has followed while it was idle. now is the wall-clock time.
+func (t *producerTime) advance(at, followed, now moldau.Timestamp) {
 	t.last = at
 	t.lastAt = now
-	t.expected = watermark
+	t.expected = followed
 	if t.confirmed != moldau.NoTimestamp {
-		t.expected = max(watermark, t.confirmed+max(0, now-t.confirmedAt))
+		t.expected = max(followed, t.confirmed+max(0, now-t.confirmedAt))
 	}
 }
 

@@ -45,20 +45,8 @@ type sorter struct {
 	stall    sortStall
 }
 
-// The entries in the offset metadata of a sorted partition.
-const (
-	bufferedRecordsEntry = offsetmeta.SortedRecordsEntry
-	lastTimeEntry        = partitionEntryPrefix + "p"
-)
-
-// sortLimit returns the highest time that a partition has while it has unread records. Consecutive outliers
-// confirm each other, but the records that follow them in a backlog show that time has not advanced so far.
-func (e entries) sortLimit() moldau.Timestamp {
-	if limit, ok := e[lastTimeEntry]; ok {
-		return limit
-	}
-	return maxTimestamp
-}
+// bufferedRecordsEntry is in the offset metadata of a sorted partition, besides unreadLimitEntry.
+const bufferedRecordsEntry = offsetmeta.SortedRecordsEntry
 
 // openSorters must run after the inputs have been opened.
 func (t *Task) openSorters() error {
@@ -90,7 +78,7 @@ func (t *Task) openSorter(p *inputPartition, committed entries) error {
 		reader:     p.newInput(),
 		buffer:     newSortBuffer(t.Store(sort.Store), t.Now),
 		late:       t.DropCounters(sort.Store),
-		lastTime:   committed.sortLimit(),
+		lastTime:   committed.unreadLimit(),
 		chunkStart: moldau.NoTimestamp,
 	}
 	p.sorter = s

@@ -13,9 +13,6 @@ import (
 
 // This file has the steps of source_watermark.go that a task takes for each of its partitions.
 
-// minBacklog is the number of unread offsets from which a partition has a large backlog.
-const minBacklog = 1000
-
 // maxWatermark is the highest timestamp that moves a watermark. Operators reject later ones.
 const maxWatermark = moldau.Timestamp(1 << 62)
 
@@ -46,7 +43,7 @@ type sourceClock struct {
 	hasAppendTime bool // the timestamps of the current batch are the broker's (LogAppendTime)
 
 	alone   bool // the partition is the only one in its group
-	backlog bool // at least minBacklog offsets are unread
+	backlog backlogTime
 	// mayLackTopics is set while a new topic may match a pattern of the partition's group.
 	mayLackTopics bool
 	// activeAt is the wall-clock time of the last bounded run that found new records.
@@ -55,7 +52,7 @@ type sourceClock struct {
 	runStart            *progressSnapshot
 	hasFollowedRunStart bool
 
-	// The next three are NoTimestamp again when a record is processed.
+	// The remaining fields are reset when a record is processed.
 
 	// markersSince is the wall-clock time of the first call of passMarkers.
 	markersSince moldau.Timestamp
@@ -64,6 +61,21 @@ type sourceClock struct {
 	emptySince moldau.Timestamp
 	// advancedTo is the watermark that Config.AdvanceWhenIdle has reached.
 	advancedTo moldau.Timestamp
+	// groupTime is the groupProgress.expected of the last poll that has found the partition idle.
+	groupTime runningTime
+}
+
+// runningTime is an event time that advances with the wall clock. The zero value is unknown.
+type runningTime struct {
+	isKnown bool
+	lead    moldau.Timestamp // over the wall clock; usually negative
+}
+
+func (r runningTime) at(now moldau.Timestamp) moldau.Timestamp {
+	if !r.isKnown {
+		return moldau.NoTimestamp
+	}
+	return now + r.lead
 }
 
 // markEmpty notes that the partition has had no record to process at the wall-clock time now.
@@ -225,6 +237,7 @@ func (t *Task) confirmTime(in *Input) {
 		in.clock.current = in.headerlessProducer(t.worker.now)
 	}
 	if in.movesTime() {
+		in.clock.backlog.confirm(min(in.clock.current.last, in.ownTime))
 		in.clock.current.confirm(in.ownTime, in.clock.config.maxLead())
 	}
 }
@@ -243,18 +256,22 @@ func (t *Task) advanceSource(in *Input) {
 	in.clock.emptySince = moldau.NoTimestamp
 	in.clock.advancedTo = moldau.NoTimestamp
 	if in.movesTime() {
-		in.clock.current.advance(in.ownTime, in.watermark, t.worker.now)
+		// An idle partition has followed the others, so its next record is expected at their time.
+		followed := max(in.watermark, in.clock.groupTime.at(t.worker.now))
+		in.clock.current.advance(in.ownTime, followed, t.worker.now)
+		in.clock.backlog.add(in.ownTime)
 	}
+	in.clock.groupTime = runningTime{}
 	if in.clock.mayLackTopics { // only the watermark of the source can wait for such a topic
 		return
 	}
-	mayRunAhead := in.clock.alone || in.clock.backlog || config.ArrivalOrder
+	mayRunAhead := in.clock.alone || in.clock.backlog.isLarge || config.ArrivalOrder
 	if in.clock.alone && config.IdleTimeout == 0 { // the input is idle after each record
 		times := in.times()
 		reached := plausibleTime(times.confirmed, times.latest, config.futureThreshold(t.worker.now))
 		in.watermark = max(in.watermark, reached)
 	} else if mayRunAhead && !in.clock.mayHaveUpstreamWriters() {
-		in.watermark = max(in.watermark, in.confirmedTime())
+		in.watermark = max(in.watermark, min(in.confirmedTime(), in.backlogLimit()))
 	}
 }
 
@@ -275,6 +292,9 @@ func (t *Task) followSource(p *inputPartition, s, caughtUp *progressSnapshot) {
 	isStillIdle := p.position == progress.offset
 	if group.wallClockAdvance > 0 && isStillIdle {
 		p.clock.advancedTo = s.sourceWatermarks[p.source.Flow].watermark
+	}
+	if progress.idle && isStillIdle {
+		p.clock.groupTime = group.expected
 	}
 	// A producer is known to be quiet once the task has read all that is readable.
 	isAtRunEnd := s.run != 0 && p.run.number == s.run && p.isAtEnd()
@@ -308,7 +328,17 @@ const (
 	advancedToEntry     = partitionEntryPrefix + "w"
 	producerEntryPrefix = partitionEntryPrefix + "@" // followed by the producer's name
 	omittedWritersEntry = partitionEntryPrefix + "o" // the number of upstream applications without an entry
+	unreadLimitEntry    = partitionEntryPrefix + "p" // from a sort or a large backlog
 )
+
+// unreadLimit returns the highest time that a partition has while it has unread records. Consecutive outliers
+// confirm each other, but the records that follow them in a backlog show that time has not advanced so far.
+func (e entries) unreadLimit() moldau.Timestamp {
+	if limit, ok := e[unreadLimitEntry]; ok {
+		return limit
+	}
+	return maxTimestamp
+}
 
 // addClockEntries adds the state of p.clock to the entries for a commit.
 func (p *inputPartition) addClockEntries(to entries) {
@@ -318,6 +348,10 @@ func (p *inputPartition) addClockEntries(to entries) {
 	}
 	to.setIfKnown(emptySinceEntry, p.clock.emptySince)
 	to.setIfKnown(advancedToEntry, p.clock.advancedTo)
+	// An idle partition needs no limit, so the two entries share their room.
+	if limit := p.backlogLimit(); limit != maxTimestamp && p.clock.advancedTo == moldau.NoTimestamp {
+		to[unreadLimitEntry] = limit
+	}
 	if omitted := p.clock.omittedWriters(); omitted > 0 || p.clock.omitsAbsentWriters {
 		to[omittedWritersEntry] = moldau.Timestamp(omitted)
 	}
@@ -365,6 +399,7 @@ func (t *Task) restoreClock(p *inputPartition, from entries) {
 	now := t.worker.now
 	p.clock.config = &t.worker.instance.config
 	p.clock.activeAt = from.get(activeAtEntry)
+	p.clock.backlog = restoreBacklogTime(from)
 	p.clock.markersSince = moldau.NoTimestamp
 	p.clock.emptySince = from.get(emptySinceEntry)
 	p.clock.advancedTo = from.get(advancedToEntry)

@@ -21,7 +21,7 @@ import (
 //     thus follows the others, and nothing downstream needs to know that it is idle.
 //
 // A partition does not wait for step 3 if it is alone in its group, or if it has a large backlog,
-// for which the task would otherwise have to keep all windows open. Nor does it with
+// for which the task would otherwise have to keep all windows open (backlog_time.go). Nor does it with
 // Config.ArrivalOrder, where no input waits for another. The output of another application always
 // waits, because only a poll reveals all writers of its topic (topic_writers.go).
 //
@@ -65,6 +65,7 @@ type groupProgress struct {
 	idleLimit moldau.Timestamp
 	// wallClockAdvance is the part of the watermark that results from Config.AdvanceWhenIdle.
 	wallClockAdvance moldau.Timestamp
+	expected         runningTime // the highest time at which one of its partitions expects its next record
 	partitions       int
 	mayLackTopics    bool // a new topic may match one of its patterns
 	atRunEnd         bool // all partitions have reached the end of the bounded run
@@ -75,7 +76,7 @@ type groupProgress struct {
 func (p partitionProgress) eventTime(futureThreshold moldau.Timestamp) (at, jump moldau.Timestamp) {
 	// Unread records will confirm the last one or not, unless the task has long been skipping them all.
 	if p.offset < p.LastStable && !p.hasTimedOut {
-		at = min(committedTimes(p.entries, p.time).confirmed, p.entries.sortLimit())
+		at = min(committedTimes(p.entries, p.time).confirmed, p.entries.unreadLimit())
 		return at, at
 	}
 	return p.timeOfReadRecords(futureThreshold)
@@ -215,11 +216,28 @@ func (s *progressSnapshot) idleJump(partitions []moldau.TopicPartition, from inp
 	return highest
 }
 
+// expectedTimeOf returns the highest time among the partitions, if each had advanced with the wall clock
+// while it was quiet. Without it, the first record of each sparse partition would be a jump after a start, and
+// one of those would always hold the watermark.
+func (s *progressSnapshot) expectedTimeOf(partitions []moldau.TopicPartition) (highest runningTime) {
+	for _, id := range partitions {
+		p := s.partitions[id]
+		at, _ := p.eventTime(s.futureThreshold)
+		lead := at - moldau.Timestamp(p.quietSince.UnixMilli())
+		isHighest := !highest.isKnown || lead > highest.lead
+		if at != moldau.NoTimestamp && isHighest {
+			highest = runningTime{isKnown: true, lead: lead}
+		}
+	}
+	return highest
+}
+
 func (c *Config) advancesWhenIdle() bool { return c.AdvanceWhenIdle && !c.Bounded }
 
 func (s *progressSnapshot) groupProgressOf(partitions []moldau.TopicPartition, config *Config) groupProgress {
 	g := groupProgress{inputWatermark: s.watermarkOf(partitions, config), partitions: len(partitions), atRunEnd: true}
 	limit := s.upstreamLimitOf(partitions)
+	g.expected = s.expectedTimeOf(partitions)
 	g.idleLimit = moldau.NoTimestamp
 	if g.isIdle() {
 		g.idleLimit = limit.watermark
