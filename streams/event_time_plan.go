@@ -40,6 +40,7 @@ func newFlowGraph(subs [][]*node) *flowGraph {
 		g.describePreviews()
 	}
 	g.forceEmitEach()
+	g.markSinksBehindCaches()
 	return g
 }
 

@@ -189,7 +189,8 @@ func ExampleStream_Merge() {
 func ExampleStream_ToFunc() {
 	b := streams.NewBuilder()
 	streams.Source(b, "orders", serde.String, serde.String).
-		ToFunc(func(r *streams.Record[string, string]) string { return "orders-" + r.Key })
+		ToFunc(func(r *streams.Record[string, string]) string { return "orders-" + r.Key }).
+		WithTopicPrefix("orders-")
 
 	d := drive(b)
 	streamtest.Input(d, "orders", serde.String, serde.String).Send("eu", "lamp")

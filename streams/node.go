@@ -23,6 +23,7 @@ type node struct {
 
 	// The topic of a source or a sink.
 	topic            string
+	topicPrefix      string          // of all topics that ToFunc may choose
 	hasInternalTopic bool            // such as a repartition topic; its name gets the application ID
 	partitions       int32           // of an internal topic; 0 inherits the upstream count
 	partitioner      *partitioner    // of a source's topic or an external sink; nil for murmur2

@@ -1,6 +1,9 @@
 package streams
 
 import (
+	"fmt"
+	"strings"
+
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/partitioning"
@@ -28,9 +31,23 @@ func (s Stream[K, V]) To(topic string, opts ...SinkOption) Sink[K, V] {
 	return Sink[K, V]{b: s.b, node: n}
 }
 
+// DynamicSink is the Sink of ToFunc.
+type DynamicSink[K, V any] struct{ Sink[K, V] }
+
+// WithTopicPrefix declares that the function of ToFunc returns only topics that start with prefix. Any
+// other topic fails its record. The sink then has no effect on the watermarks of the other topics that
+// To writes.
+func (s DynamicSink[K, V]) WithTopicPrefix(prefix string) Sink[K, V] {
+	s.node.topicPrefix = prefix
+	return s.Sink
+}
+
 // ToFunc writes each record to the topic that f returns, like a TopicNameExtractor. The topic must
 // exist. The record passed to f is borrowed and may have a null key or value (ST-27).
-func (s Stream[K, V]) ToFunc(f func(*Record[K, V]) (topic string), opts ...SinkOption) Sink[K, V] {
+//
+// Because f may return any topic, the watermark of every output topic waits for this stream, and an idle
+// input of one output follows the inputs of the others. DynamicSink.WithTopicPrefix avoids that.
+func (s Stream[K, V]) ToFunc(f func(*Record[K, V]) (topic string), opts ...SinkOption) DynamicSink[K, V] {
 	n := s.addSinkNode(opts)
 	keys := requireSerde(s.b, s.keys, "keys")
 	values := requireSerde(s.b, s.values, "values")
@@ -44,7 +61,7 @@ func (s Stream[K, V]) ToFunc(f func(*Record[K, V]) (topic string), opts ...SinkO
 			var err error
 			w := writers[name]
 			if w == nil {
-				err = ident.CheckTopicName(name)
+				err = n.checkDynamicTopic(name)
 				if err == nil {
 					w = newSinkWriter(t, name, false /* internal */, keys, values)
 					// This sets w.route or w.hash from the sink's partitioner.
@@ -60,7 +77,14 @@ func (s Stream[K, V]) ToFunc(f func(*Record[K, V]) (topic string), opts ...SinkO
 			}
 		}
 	})
-	return Sink[K, V]{b: s.b, node: n}
+	return DynamicSink[K, V]{Sink[K, V]{b: s.b, node: n}}
+}
+
+func (n *node) checkDynamicTopic(topic string) error {
+	if !strings.HasPrefix(topic, n.topicPrefix) {
+		return fmt.Errorf("the topic %q lacks the prefix %q that WithTopicPrefix has declared", topic, n.topicPrefix)
+	}
+	return ident.CheckTopicName(topic)
 }
 
 // addSinkNode adds the node of To or ToFunc.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"slices"
+	"strings"
 
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
@@ -169,8 +170,8 @@ func (g *flowGraph) receivesLateRecords(nodes []*node) bool {
 // sinksOfSameTopic returns the sinks that may write the topic of sink.
 func (g *flowGraph) sinksOfSameTopic(sink *node) []*node {
 	return filterNodes(g.nodes, func(n *node) bool {
-		choosesTopicPerRecord := n.topic == ""
-		mayWriteTopic := n.topic == sink.topic || choosesTopicPerRecord
+		mayChooseTopic := n.topic == "" && strings.HasPrefix(sink.topic, n.topicPrefix) // per record
+		mayWriteTopic := n.topic == sink.topic || mayChooseTopic
 		return n.kind == sinkNode && n.hasInternalTopic == sink.hasInternalTopic && mayWriteTopic
 	})
 }
@@ -219,6 +220,19 @@ func (g *flowGraph) describeSinks() {
 		}
 		if n.buffersRecords { // they may become dead letters, whose watermark waits for all sinks
 			g.sinks[n] = share(&taskrunner.Sink{Watermark: g.watermarkInputs(ancestorsInTask(n))})
+		}
+	}
+}
+
+// markSinksBehindCaches sets Sink.FollowsCache. It must follow forceEmitEach.
+func (g *flowGraph) markSinksBehindCaches() {
+	mayCacheUpdates := func(n *node) bool {
+		writesTable := n.isTable || n.cogroup != nil
+		return writesTable && slices.ContainsFunc(n.stores, func(s *storeSpec) bool { return !s.emitEach })
+	}
+	for n, sink := range g.sinks {
+		if slices.ContainsFunc(ancestorsInTask(n), mayCacheUpdates) {
+			sink.FollowsCache = true
 		}
 	}
 }

@@ -104,6 +104,8 @@ type Sink struct {
 	// Retimed is set if records may be behind the watermark: an upstream processor may have changed their
 	// timestamps, or they are late records.
 	Retimed bool
+	// FollowsCache is set if a table before it in its task may keep updates in its cache until the next commit.
+	FollowsCache bool
 }
 
 // OperatorTime describes how the clock of an operator advances.

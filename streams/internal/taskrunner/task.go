@@ -164,7 +164,8 @@ func (t *Task) RegisterCache(order int, s *Store, cache StoreCache) {
 	t.worker.caches = nil // the next commit collects them again
 }
 
-// markCachesCommitted tells the caches of a commit, and updates the metric of their size.
+// markCachesCommitted tells the caches and the sinks behind them of a commit, and updates the metric
+// of their size.
 func (t *Task) markCachesCommitted() {
 	for n := range t.caches {
 		cache := &t.caches[n]
@@ -172,6 +173,9 @@ func (t *Task) markCachesCommitted() {
 		bytes := cache.CachedBytes()
 		cache.store.AddCachedBytes(bytes - cache.bytes)
 		cache.bytes = bytes
+	}
+	for _, s := range t.sinks {
+		s.flushed = *s.entry
 	}
 }
 

@@ -75,6 +75,16 @@ type sinkWatermark struct {
 	input     watermark
 	entry     *moldau.Timestamp // the highest value that input has had, other than a past maxTimestamp
 	committed moldau.Timestamp
+	flushed   moldau.Timestamp // the entry at the end of the last commit, when no cache had an update
+}
+
+// forHeaders returns the watermark that holds for the records that the task writes next. The entry may
+// have passed updates that are still in a cache. That is harmless only when it is committed.
+func (s *sinkWatermark) forHeaders() *moldau.Timestamp {
+	if s.sink.FollowsCache {
+		return &s.flushed
+	}
+	return s.entry
 }
 
 // sinkEntry names the metadata entry with the watermark of a sink. Earlier versions committed similar
@@ -93,7 +103,7 @@ func (t *Task) openSinks() {
 	})
 	for _, sink := range t.sub.WatermarkSinks {
 		entry := t.metadataEntry(sinkEntry(sink.ID))
-		t.sinks = append(t.sinks, &sinkWatermark{sink: sink, entry: entry, committed: *entry})
+		t.sinks = append(t.sinks, &sinkWatermark{sink: sink, entry: entry, committed: *entry, flushed: *entry})
 	}
 	if hasDeadLetters {
 		t.metadataEntry(deadLetterEntry)
@@ -168,6 +178,7 @@ func (t *Task) updateWatermarks() {
 		// It must not remain once the sink has some.
 		if s.input.time > *s.entry || *s.entry == maxTimestamp {
 			*s.entry = s.input.time
+			s.flushed = min(s.flushed, *s.entry)
 		}
 	}
 }
