@@ -111,6 +111,8 @@ type Instance struct {
 	ctx     context.Context // of the workers; it outlives the context of Run
 	manual  bool            // a test drives the instance and controls the time
 	workers []*Worker
+	// outputRetentions has the output topics whose old records the brokers delete.
+	outputRetentions map[string]*outputRetention
 
 	// The components that the workers share.
 	group        *membership.Group

@@ -82,6 +82,7 @@ func (i *Instance) prepareTopics(ctx context.Context) error {
 	i.logAmbiguousNames()
 	i.logSelfFeedingSubtopologies() // their tasks wait for their own output, which is slow
 	i.logInexactLookups()
+	i.outputRetentions = i.fetchOutputRetentions(ctx)
 	return nil
 }
 

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync/atomic"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/record"
@@ -84,10 +83,11 @@ func parseUpstreamSink(text string) (upstreamSink, bool) {
 
 // outputWriter is a task's output to an output topic.
 type outputWriter struct {
-	sink    *Sink
-	latest  *atomic.Pointer[progressSnapshot] // the last poll of the progress of all tasks
-	suffix  string                            // the header's value after the watermark
-	headers headerBuffer
+	instance  *Instance
+	sink      *Sink
+	retention *outputRetention // may be nil
+	suffix    string           // the header's value after the watermark
+	headers   headerBuffer
 }
 
 func (i *Instance) newOutputWriter(topic string, sink *Sink) *outputWriter {
@@ -95,7 +95,12 @@ func (i *Instance) newOutputWriter(topic string, sink *Sink) *outputWriter {
 	if sink == i.deadLetterSink {
 		name = deadLetterWriterName(i.config.Application)
 	}
-	return &outputWriter{sink: sink, latest: &i.poller.latest, suffix: " " + topicHash(topic) + " " + name}
+	return &outputWriter{
+		instance:  i,
+		sink:      sink,
+		retention: i.outputRetentions[topic],
+		suffix:    " " + topicHash(topic) + " " + name,
+	}
 }
 
 func topicHash(topic string) string { return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(topic))) }
@@ -106,6 +111,7 @@ func (w *outputWriter) addTo(buffer *producer.Buffer, r *record.Record) {
 	if !endsWithReservedKey(r.Headers) && buffer.ExtendRun(w.sink, r) {
 		return // r follows a record of this sink in the same batch
 	}
+	w.retention.check(w.instance, r.Timestamp)
 	buffer.StartRun(w.sink, w.withHeader(r))
 }
 
@@ -114,7 +120,8 @@ func (w *outputWriter) withHeader(r *record.Record) *record.Record {
 	progress := sinkProgress{lowest: moldau.NoTimestamp, published: moldau.NoTimestamp}
 	// It is maxTimestamp if the poll has found no input for the sink, as for a pattern without
 	// topics. Sending that would make all later records late.
-	if s := w.latest.Load(); s != nil && s.sinks[w.sink].lowest != maxTimestamp {
+	s := w.instance.poller.latest.Load()
+	if s != nil && s.sinks[w.sink].lowest != maxTimestamp {
 		progress = s.sinks[w.sink]
 	}
 	if progress.published == progress.lowest || w.sink.ID == deadLetterSinkID {
