@@ -40,7 +40,7 @@ func newFlowGraph(subs [][]*node) *flowGraph {
 		g.describePreviews()
 	}
 	g.forceEmitEach()
-	g.markSinksBehindCaches()
+	g.markTopicsBehindCaches()
 	return g
 }
 
@@ -298,7 +298,9 @@ func (g *flowGraph) observesEachUpdate(n, table *node) bool {
 	case n.isBufferLookedUp: // a lookup reads the buffered updates that are due
 		return true
 	case n.isUserProcessor:
-		return len(n.joinedWith) > 0 || hasTimers(n)
+		// Its clock would pass the cached updates, so their entries could expire before they are written.
+		hasExpiringStore := slices.ContainsFunc(n.stores, (*storeSpec).isOrganizedByTime)
+		return len(n.joinedWith) > 0 || hasTimers(n) || hasExpiringStore
 	case !g.hasTableInput(n):
 		return n.isTable || len(n.stores) > 0
 	case n.maxOutputDelay > 0 && table.aggregatesWindows():
@@ -396,15 +398,19 @@ func (n *node) clockNames() (names []string) {
 		names = append(names, n.name)
 	}
 	for _, s := range n.stores {
-		hasWindowedKeys := s.timeSuffixSize > 0
-		hasIndexByTime := s.appendExpiryKey != nil || s.indexesTimestamps
-		isVersioned := s.history != nil
-		isByTime := hasWindowedKeys || hasIndexByTime || isVersioned
-		if isByTime && !s.usesOtherStoreClock && !s.holdsTimers { // timers use the clock of their processor
+		hasClock := !s.usesOtherStoreClock && !s.holdsTimers // timers use the clock of their processor
+		if s.isOrganizedByTime() && hasClock {
 			names = append(names, s.name)
 		}
 	}
 	return names
+}
+
+func (s *storeSpec) isOrganizedByTime() bool {
+	hasWindowedKeys := s.timeSuffixSize > 0
+	hasIndexByTime := s.appendExpiryKey != nil || s.indexesTimestamps
+	isVersioned := s.history != nil
+	return hasWindowedKeys || hasIndexByTime || isVersioned
 }
 
 // closeAfter returns how far the clock of an operator that holds records must move for it to emit

@@ -224,16 +224,15 @@ func (g *flowGraph) describeSinks() {
 	}
 }
 
-// markSinksBehindCaches sets Sink.FollowsCache. It must follow forceEmitEach.
-func (g *flowGraph) markSinksBehindCaches() {
+// markTopicsBehindCaches sets Flow.FollowsCache. It must follow forceEmitEach.
+func (g *flowGraph) markTopicsBehindCaches() {
 	mayCacheUpdates := func(n *node) bool {
 		writesTable := n.isTable || n.cogroup != nil
 		return writesTable && slices.ContainsFunc(n.stores, func(s *storeSpec) bool { return !s.emitEach })
 	}
-	for n, sink := range g.sinks {
-		if slices.ContainsFunc(ancestorsInTask(n), mayCacheUpdates) {
-			sink.FollowsCache = true
-		}
+	for _, source := range g.sources {
+		writers := ancestorsInTask(g.otherEndOfTopic(source, sinkNode)...)
+		g.flows[source].FollowsCache = slices.ContainsFunc(writers, mayCacheUpdates)
 	}
 }
 

@@ -9,7 +9,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams"
-	"github.com/moldau/moldau/streams/internal/taskrunner"
+	"github.com/moldau/moldau/streams/serde"
 )
 
 // The watermark of each counting task passes all windows before a commit emits their cached updates. If the
@@ -61,16 +61,12 @@ func writerWatermarkOf(r record.Record) moldau.Timestamp {
 	return moldau.NoTimestamp
 }
 
-func TestOnlySinksBehindACacheDelayTheirWatermark(t *testing.T) {
+func TestOnlyTopicsBehindACacheDelayTheirWatermark(t *testing.T) {
 	t.Parallel()
 	followsCache := func(define func(textStream) textStream) bool {
 		b := streams.NewBuilder().UseJSON()
 		define(textSource(b, "in")).Repartition().To("out")
-		var sink *taskrunner.Sink
-		for _, reader := range build(t, b).Plan().Subs[0].RepartitionSinks {
-			sink = reader.Sink
-		}
-		return sink.FollowsCache
+		return build(t, b).Plan().Subs[1].Sources[0].Flow.FollowsCache
 	}
 	if followsCache(func(s textStream) textStream { return s }) {
 		t.Error("a plain stream follows a cache")
@@ -78,4 +74,21 @@ func TestOnlySinksBehindACacheDelayTheirWatermark(t *testing.T) {
 	if !followsCache(func(s textStream) textStream { return s.ToTable(streams.Materialized("rows")).ToStream() }) {
 		t.Error("the updates of a table follow no cache")
 	}
+}
+
+// One commit of the backlog spans far more than the retention of the store.
+func TestProcessorStoresTheUpdatesOfABacklog(t *testing.T) {
+	t.Parallel()
+	b := streams.NewBuilder()
+	store := streams.NewWindowStore("seen", serde.String, serde.Int64, 0 /* size */, 10*time.Minute)
+	put := func(c *numberContext, r numberRecord) error { return store.Open(c).Put(r.Key, r.Time(), r.Value) }
+	counts := byKey(textSource(b, "in")).Count()
+	access(&generatedStream{Stream: counts.ToStream()}, streams.WithStores(store), put)
+	r := newTextRun(t, 1)
+	for m := range 60 {
+		r.put("in", 0, minute(m), fmt.Sprint("v", m))
+	}
+	r.start(1, build(t, b).Plan(), textConfig())
+	r.settle()
+	r.expectLate(0)
 }

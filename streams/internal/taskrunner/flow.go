@@ -33,6 +33,8 @@ type Flow struct {
 	// Ordered is set if a downstream result depends on the order of the records. Otherwise they
 	// neither wait nor are waited for.
 	Ordered bool
+	// FollowsCache is set for a repartition topic whose writers may keep a table's updates until their next commit.
+	FollowsCache bool
 	// Sort is set for an input topic whose records wait for the watermark; see sorted_input.go.
 	Sort *InputSort
 	// PreviewedFor is set for the input topic of a table. It has the sources whose records look that
@@ -104,8 +106,6 @@ type Sink struct {
 	// Retimed is set if records may be behind the watermark: an upstream processor may have changed their
 	// timestamps, or they are late records.
 	Retimed bool
-	// FollowsCache is set if a table before it in its task may keep updates in its cache until the next commit.
-	FollowsCache bool
 }
 
 // OperatorTime describes how the clock of an operator advances.

@@ -50,7 +50,7 @@ func (t *Task) Topic(name string, internal bool) *Topic {
 	}
 	// All sink nodes of the task that write this topic share one writer.
 	writer := Once(t, reader, func() *repartitionWriter {
-		watermark := t.sinkWatermark(reader.Sink).forHeaders()
+		watermark := t.sinkWatermark(reader.Sink).forHeaders(reader)
 		return &repartitionWriter{partition: t.ID.Partition, isOrdered: reader.Ordered, watermark: watermark}
 	})
 	repartition.writer = writer

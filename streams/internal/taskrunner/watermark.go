@@ -78,10 +78,10 @@ type sinkWatermark struct {
 	flushed   moldau.Timestamp // the entry at the end of the last commit, when no cache had an update
 }
 
-// forHeaders returns the watermark that holds for the records that the task writes next. The entry may
-// have passed updates that are still in a cache. That is harmless only when it is committed.
-func (s *sinkWatermark) forHeaders() *moldau.Timestamp {
-	if s.sink.FollowsCache {
+// forHeaders returns the watermark that holds for the next records that the task writes to a reader. The
+// entry may have passed updates that are still in a cache. That is harmless only when it is committed.
+func (s *sinkWatermark) forHeaders(reader *Flow) *moldau.Timestamp {
+	if reader.FollowsCache {
 		return &s.flushed
 	}
 	return s.entry
