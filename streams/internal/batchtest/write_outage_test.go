@@ -96,9 +96,10 @@ func TestWriteOutageDuringBoundedRunsIsNotIdleTime(t *testing.T) {
 	for m := range 5 {
 		r.put("in", 0, minute(m), "a")
 		r.runBounded(true)
-		r.elapsed += time.Hour
+		r.elapsed += idleTimeout / 2
 	}
 	r.setReplicationFault(memory.ReplicationFault{})
+	r.runBounded(true) // the producer is still backing off
 	r.put("in", 1, minute(0), "b")
 	r.runBounded(false)
 	r.expectCounted(6)

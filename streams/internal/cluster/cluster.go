@@ -38,7 +38,8 @@ type Cluster interface {
 	CreateTopics(ctx context.Context, topics []Topic) error
 	// Describe returns a topic's current ID, its tombstone retention and its replication factor.
 	Describe(ctx context.Context, topic string) (Description, error)
-	// Configs returns the effective configs of topics, by topic and key.
+	// Configs returns the effective configs of topics, by topic and key. If the broker rejects some
+	// topics, it returns the others with the first error.
 	Configs(ctx context.Context, topics []string) (map[string]map[string]string, error)
 	// SetConfigs sets some configs of a topic, and keeps the others.
 	SetConfigs(ctx context.Context, topic string, configs map[string]string) error

@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -24,17 +25,19 @@ func (c *Cluster) Configs(ctx context.Context, topics []string) (map[string]map[
 		return nil, err
 	}
 	all := make(map[string]map[string]string)
+	var failed error
 	for _, resource := range resp.Resources {
 		topic := resource.ResourceName
 		if err := cluster.ErrorFor(errcode.Code(resource.ErrorCode), "describe config of topic %s", topic); err != nil {
-			return nil, err
+			failed = cmp.Or(failed, err)
+			continue
 		}
 		all[topic] = make(map[string]string)
 		for _, config := range resource.Configs {
 			all[topic][config.Name] = stringOrEmpty(config.Value)
 		}
 	}
-	return all, nil
+	return all, failed
 }
 
 // SetConfigs sets some configs of a topic, and keeps the others.

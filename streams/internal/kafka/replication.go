@@ -2,7 +2,6 @@ package kafka
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strconv"
 
@@ -12,10 +11,6 @@ import (
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
-
-// assumedMinISR is used for a topic whose configs the client may not describe. It is the usual setting
-// for three replicas.
-const assumedMinISR = 2
 
 // Replication sends a Metadata and a ListOffsets request. It describes the configs of a topic only
 // while one of its replicas is out of sync.
@@ -46,38 +41,41 @@ func (c *Cluster) findUnderMinISR(ctx context.Context, topics []string) (map[mol
 	if err != nil {
 		return nil, err
 	}
-	isUnderReplicated := func(p kmsg.MetadataResponseTopicPartition) bool { return len(p.ISR) < len(p.Replicas) }
+	affected := slices.DeleteFunc(resp.Topics, func(t kmsg.MetadataResponseTopic) bool {
+		return !slices.ContainsFunc(t.Partitions, isUnderReplicated)
+	})
+	if len(affected) == 0 {
+		return nil, nil
+	}
+	var names []string
+	for _, t := range affected {
+		names = append(names, stringOrEmpty(t.Topic))
+	}
+	configs, err := c.Configs(ctx, names)
+	if err != nil && cluster.CodeOf(err) != errcode.TopicAuthorizationFailed {
+		return nil, err
+	}
 	found := make(map[moldau.TopicPartition]bool)
-	for _, t := range resp.Topics {
-		if !slices.ContainsFunc(t.Partitions, isUnderReplicated) {
-			continue
-		}
-		topic := stringOrEmpty(t.Topic)
-		minISR, err := c.minISR(ctx, topic)
-		if err != nil {
-			return nil, err
-		}
+	for n, t := range affected {
 		for _, p := range t.Partitions {
-			if isUnderReplicated(p) && len(p.ISR) < minISR {
-				found[moldau.TopicPartition{Topic: topic, Partition: p.Partition}] = true
+			if isUnderReplicated(p) && len(p.ISR) < minISR(configs[names[n]], len(p.Replicas)) {
+				found[moldau.TopicPartition{Topic: names[n], Partition: p.Partition}] = true
 			}
 		}
 	}
 	return found, nil
 }
 
-func (c *Cluster) minISR(ctx context.Context, topic string) (int, error) {
-	const key = "min.insync.replicas"
-	configs, err := c.Configs(ctx, []string{topic})
-	if cluster.CodeOf(err) == errcode.TopicAuthorizationFailed {
-		return assumedMinISR, nil
-	}
+func isUnderReplicated(p kmsg.MetadataResponseTopicPartition) bool {
+	return len(p.ISR) < len(p.Replicas)
+}
+
+// minISR returns min.insync.replicas. If the client may not describe the configs, it assumes the usual
+// setting: 2, unless the topic would then not survive the loss of a broker.
+func minISR(configs map[string]string, replicas int) int {
+	n, err := strconv.Atoi(configs["min.insync.replicas"])
 	if err != nil {
-		return 0, err
+		return min(2, replicas-1)
 	}
-	n, err := strconv.Atoi(configs[topic][key])
-	if err != nil {
-		return 0, fmt.Errorf("%s of topic %s: %w", key, topic, err)
-	}
-	return n, nil
+	return n
 }

@@ -30,13 +30,18 @@ type backlogTime struct {
 
 	sample  [sampleRecords]moldau.Timestamp
 	sampled int
+	spread  moldau.Timestamp // the interquartile range of the last complete sample
 	fence   moldau.Timestamp // later timestamps do not fit the last complete sample
 	reached moldau.Timestamp // the highest time that has fitted
 }
 
 // restoreBacklogTime continues the backlog of a commit that has a limit, however little is left of it.
 func restoreBacklogTime(committed entries) backlogTime {
-	b := backlogTime{fence: moldau.NoTimestamp, reached: committed.get(unreadLimitEntry)}
+	b := backlogTime{
+		spread:  maxWatermark / fenceFactor,
+		fence:   moldau.NoTimestamp,
+		reached: committed.get(unreadLimitEntry),
+	}
 	if committed.unreadLimit() != maxTimestamp {
 		b.end = maxOffset
 	}
@@ -69,7 +74,9 @@ func (b *backlogTime) add(at moldau.Timestamp) {
 	slices.Sort(b.sample[:])
 	median := b.sample[sampleRecords/2]
 	spread := b.sample[sampleRecords*3/4] - b.sample[sampleRecords/4]
-	b.fence = saturate.Add(median, fenceFactor*min(spread, maxWatermark/fenceFactor))
+	// A gap in the input widens only one sample.
+	b.fence = saturate.Add(median, fenceFactor*min(spread, b.spread))
+	b.spread = min(spread, maxWatermark/fenceFactor)
 	b.reached = max(b.reached, median)
 }
 

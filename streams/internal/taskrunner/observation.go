@@ -8,8 +8,8 @@ import (
 // A partition becomes idle only after it has been observed without records for a while. This file
 // decides what interrupts that observation.
 
-// noOutageSince returns next.noOutageSince. A producer that cannot write to one partition soon stops
-// writing to the others, so the outage of one interrupts the observation of all.
+// noOutageSince returns next.noOutageSince, and counts a slow poll. A producer that cannot write to one
+// partition soon stops writing to the others, so the outage of one interrupts the observation of all.
 func (pp *progressPoller) noOutageSince(previous, next *progressSnapshot, now time.Time) time.Time {
 	i := pp.instance
 	wasInterrupted := pp.interrupted || previous == nil
@@ -19,7 +19,7 @@ func (pp *progressPoller) noOutageSince(previous, next *progressSnapshot, now ti
 	gap := now.Sub(previous.at)
 	// A test that drives the instance manually moves the clock in large steps, which are no outage.
 	if !i.manual && gap > i.config.maxPollGap() {
-		pp.slowPolls.record(i, now.Sub(previous.noOutageSince), gap)
+		pp.slowPolls.record(i, previous.at.Sub(previous.noOutageSince), gap)
 		return now
 	}
 	return previous.noOutageSince
@@ -39,9 +39,9 @@ type slowPolls struct{ count int }
 var errSlowPolls = errors.New("raise Config.IdleTimeout to over twice the gap, or find out why the brokers or " +
 	"this process respond slowly")
 
-// record notes a poll whose gap has ended an observation of the given length, including that gap.
+// record notes a poll whose gap has ended an observation of the given length.
 func (s *slowPolls) record(i *Instance, observed, gap time.Duration) {
-	if observed-gap > i.config.IdleTimeout {
+	if observed > i.config.IdleTimeout {
 		s.count = 0
 	}
 	s.count++

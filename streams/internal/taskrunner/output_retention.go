@@ -23,7 +23,7 @@ type outputRetention struct {
 }
 
 // fetchOutputRetentions returns those of the output topics that delete records by their timestamps. They
-// only serve a warning, so it returns none if the request fails, as it does without the permission.
+// only serve a warning, so it omits those whose configs it cannot get, as without the permission.
 func (i *Instance) fetchOutputRetentions(ctx context.Context) map[string]*outputRetention {
 	topics := slices.Sorted(maps.Keys(i.plan.Outputs))
 	topics = slices.DeleteFunc(topics, func(topic string) bool { return topic == dynamicTopics })
@@ -32,10 +32,7 @@ func (i *Instance) fetchOutputRetentions(ctx context.Context) map[string]*output
 	}
 	ctx, cancel := context.WithTimeout(ctx, optionalRequestTimeout)
 	defer cancel()
-	configs, err := i.cluster.Configs(ctx, topics)
-	if err != nil {
-		return nil
-	}
+	configs, _ := i.cluster.Configs(ctx, topics)
 	all := make(map[string]*outputRetention)
 	for topic, config := range configs {
 		millis, err := strconv.ParseInt(config["retention.ms"], 10, 64)

@@ -208,7 +208,7 @@ func (p *Plan) feedsItself(source *Flow) bool {
 	for n := 0; n < len(upstream); n++ {
 		// Find the sink of this application that may write the source's topic: that of a
 		// repartition topic, of an output topic, or of the topics that are chosen per record. One
-		// is enough, because the Sink of an output topic includes the inputs of the last kind.
+		// is enough, because the Sink of an output topic includes the inputs of those that may choose it.
 		sink := cmp.Or(upstream[n].Sink, p.Outputs[upstream[n].Topic], p.Outputs[dynamicTopics])
 		if sink == nil {
 			continue

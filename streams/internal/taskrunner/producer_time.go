@@ -13,6 +13,7 @@ import (
 //
 // A time is therefore confirmed only when two consecutive records have reached it. The expected
 // time of a record is its producer's confirmed time plus the wall-clock time that has passed since.
+// After its partition was idle, the highest expected time of the other partitions counts too.
 // A record that is further ahead is a jump, and moves the watermark only when one of these confirms
 // it:
 //   - The next record, or a series of records if the jump exceeds Config.MaxTimestampLead.

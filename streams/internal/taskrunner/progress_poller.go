@@ -113,7 +113,7 @@ func (pp *progressPoller) run(ctx context.Context) error {
 				w.wakeUp()
 			}
 		}
-		// Two polls that each wait for an unreachable upstream group must fit in maxObservationGap.
+		// Two polls that each wait for an unreachable upstream group must fit in Config.maxPollGap.
 		if !pp.awaitNextPoll(ctx, minDelay, idlePollInterval-took) {
 			return nil
 		}
@@ -253,7 +253,7 @@ func (pp *progressPoller) fetchWatermarks(
 	if err != nil {
 		return nil, err
 	}
-	snapshot.hasWriteOutage = pp.hasWriteOutage(ctx, previous, snapshot)
+	pp.checkWrites(ctx, previous, snapshot, now)
 	snapshot.noOutageSince = pp.noOutageSince(previous, snapshot, now())
 	snapshot.trackQuietWriters(previous, config)
 	snapshot.markIdlePartitions(previous, config)

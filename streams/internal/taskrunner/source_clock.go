@@ -296,6 +296,7 @@ func (t *Task) followSource(p *inputPartition, s, caughtUp *progressSnapshot) {
 	if progress.idle && isStillIdle {
 		p.clock.groupTime = group.expected
 	}
+	t.restartEmptyTime(p, s)
 	// A producer is known to be quiet once the task has read all that is readable.
 	isAtRunEnd := s.run != 0 && p.run.number == s.run && p.isAtEnd()
 	if p.position >= progress.LastStable || isAtRunEnd {

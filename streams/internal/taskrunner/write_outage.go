@@ -6,14 +6,17 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
 // A partition can be readable while no record can reach its readers. Its producers then buffer their
 // records, so it looks idle. Such a write outage interrupts the observation of the input, as a
 // partition without a leader does.
 
-// writeCheckInterval is the shortest time between two checks, and the timeout of each.
-const writeCheckInterval = 2 * time.Second
+const (
+	writeCheckInterval        = 2 * time.Second  // between two checks; also the timeout of each
+	restingWriteCheckInterval = 10 * time.Second // while all input is idle, to save CPU
+)
 
 var (
 	errUnderMinISR      = errors.New("it has fewer in-sync replicas than min.insync.replicas")
@@ -37,21 +40,35 @@ type writeOutage struct {
 	cause     error
 }
 
-// hasWriteOutage reports whether an input partition of next cannot be written. previous may be nil.
-func (pp *progressPoller) hasWriteOutage(ctx context.Context, previous, next *progressSnapshot) bool {
+// checkWrites sets next.hasWriteOutage, from a new check if one is due. previous may be nil.
+func (pp *progressPoller) checkWrites(ctx context.Context, previous, next *progressSnapshot, now func() time.Time) {
 	i := pp.instance
 	c := &pp.writes
-	// Without a leader, the observation is interrupted anyway, and the check would only wait.
-	isDue := next.at.Sub(c.checkedAt) >= writeCheckInterval && next.hasAllEnds()
-	if isDue && !next.isAtRestSince(previous, &i.config) {
-		c.checkedAt = next.at
-		c.record(i, c.findOutage(ctx, i, next))
+	interval := writeCheckInterval
+	if next.isAtRestSince(previous, &i.config) {
+		interval = restingWriteCheckInterval
 	}
-	return c.outage.cause != nil
+	// Without a leader, the observation is interrupted anyway, and the check would only wait.
+	if next.at.Sub(c.checkedAt) >= interval && next.hasAllEnds() {
+		found := c.findOutage(ctx, i, next)
+		c.checkedAt = now() // a slow check must not be due again at once
+		c.record(i, found)
+	}
+	next.hasWriteOutage = c.outage.cause != nil
+}
+
+// restartEmptyTime keeps a write outage from counting as idle time in later bounded runs.
+func (t *Task) restartEmptyTime(p *inputPartition, s *progressSnapshot) {
+	isEmpty := p.clock.emptySince != moldau.NoTimestamp
+	isOld := saturate.Millis(t.worker.now-p.clock.emptySince) >= writeCheckInterval
+	if s.hasWriteOutage && s.run != 0 && isEmpty && isOld {
+		p.clock.emptySince = t.worker.now
+		t.commitNeeded = true
+	}
 }
 
 // isAtRestSince reports whether no watermark can advance, because all input had timed out in previous and
-// has not grown. An idle application thus sends no further requests. previous may be nil.
+// has not grown. previous may be nil.
 func (s *progressSnapshot) isAtRestSince(previous *progressSnapshot, config *Config) bool {
 	if previous == nil || config.advancesWhenIdle() {
 		return false
