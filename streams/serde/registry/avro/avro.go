@@ -28,6 +28,24 @@ import (
 // default, an unknown one is skipped, aliases match old names, and numbers are widened. A change in
 // the unit of a timestamp is an error.
 func Serde[T any](c *registry.Client, schema string, opts ...registry.Option) (serde.Serde[T], error) {
+	return newSerde(c, schema, newFormat[T], opts)
+}
+
+// RowSerde is like Serde with a derived schema, but reads a record of any name by its fields. It suits
+// the rows of a database, whose records a connector names after their topic. An optional field of the
+// record needs a pointer, and `moldau pg source` makes all fields of a value optional.
+func RowSerde[T any](c *registry.Client, opts ...registry.Option) (serde.Serde[T], error) {
+	newRowFormat := func(schema *avro.Schema) *format[T] {
+		f := newFormat[T](schema)
+		f.readsAnyName = true
+		return f
+	}
+	return newSerde(c, "" /* schema */, newRowFormat, opts)
+}
+
+func newSerde[T any](
+	c *registry.Client, schema string, formatOf func(*avro.Schema) *format[T], opts []registry.Option,
+) (serde.Serde[T], error) {
 	if schema == "" {
 		derived, err := avro.SchemaFor[T]()
 		if err != nil {
@@ -40,7 +58,7 @@ func Serde[T any](c *registry.Client, schema string, opts ...registry.Option) (s
 		if err != nil {
 			return nil, err
 		}
-		return newFormat[T](own), nil
+		return formatOf(own), nil
 	}, opts...)
 }
 
@@ -65,12 +83,13 @@ func laxNames() avro.SchemaOpt { return avro.WithLaxNames(avro.JavaNaming) }
 
 // format implements registry.Format.
 type format[T any] struct {
-	schema     *avro.Schema
-	name       string // empty unless the type is named
-	aliases    []string
-	isRecord   bool
-	decodeOpts []avro.Opt
-	encode     func([]byte, T) ([]byte, error)
+	schema       *avro.Schema
+	name         string // empty unless the type is named
+	aliases      []string
+	isRecord     bool
+	readsAnyName bool
+	decodeOpts   []avro.Opt
+	encode       func([]byte, T) ([]byte, error)
 }
 
 func newFormat[T any](schema *avro.Schema) *format[T] {
@@ -139,12 +158,25 @@ func (f format[T]) Decoder(s registry.Schema, _ bool) (func([]byte) (T, error), 
 	if f.isRecord && len(branches) > 0 {
 		return f.branchDecoder(branches), nil
 	}
-	decode, err := f.resolve(writer)
 	root := writer.Root()
+	if f.readsAnyName && isRecord(root) {
+		return f.resolveByAlias(writer)
+	}
+	decode, err := f.resolve(writer)
 	if err != nil && f.isRecord && isRecord(root) && !f.readsType(fullName(root)) {
-		return nil, f.unknownType(fullName(root))
+		return nil, fmt.Errorf("%w, or read the rows of a table with avro.RowSerde", f.unknownType(fullName(root)))
 	}
 	return decode, err
+}
+
+// resolveByAlias is like resolve, with the name of the writer's record as an alias of the application's.
+func (f format[T]) resolveByAlias(writer *avro.Schema) (_ func([]byte) (T, error), err error) {
+	own := *f.schema.Root()
+	own.Aliases = []string{fullName(writer.Root())}
+	if f.schema, err = own.Schema(laxNames()); err != nil {
+		return nil, fmt.Errorf("invalid Avro schema: %w", err)
+	}
+	return f.resolve(writer)
 }
 
 // resolve returns a function that converts data of the writer's schema to the application's.
