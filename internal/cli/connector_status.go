@@ -91,6 +91,9 @@ func writeConnector(w io.Writer, s admin.ConnectorStatus, now time.Time) {
 		if t.RowsEstimate > 0 {
 			count += " of about " + humanize.Count(t.RowsEstimate)
 		}
+		if t.SecondsLeft > 0 {
+			count += fmt.Sprintf(", %v left", time.Duration(t.SecondsLeft)*time.Second)
+		}
 		note := cmp.Or(t.Error, t.Warning)
 		if note == "" && t.DeadLetters > 0 {
 			note = humanize.Plural(t.DeadLetters, "dead letter")

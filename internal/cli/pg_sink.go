@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/connector"
 	"github.com/moldau/moldau/internal/client/postgres/sink"
 	"github.com/moldau/moldau/internal/client/recordjson"
 )
@@ -22,7 +23,7 @@ func newPostgresSink(c *cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "sink NAME",
 		Short: "Write topics to PostgreSQL tables, exactly once",
-		Long: `Write the committed records of topics to existing tables until interrupted. The rows and the
+		Long: `Write the committed records of topics to tables until interrupted. The rows and the
 offsets commit in one transaction, so no record is lost or applied twice.
 
 A value is a JSON object, or Avro or Protobuf with a schema ID. Fields go to the columns of the same
@@ -30,13 +31,14 @@ name. A table with a primary key gets the last row of each key, and a tombstone 
 tables are appended to. Triggers and foreign keys are off if the role may write as a replica.
 A table that does not accept a record waits until you have changed it, while the others continue.
 
-A topic goes to the table of its name, and a topic SOURCE.SCHEMA.TABLE to SCHEMA.TABLE. Further
-copies with the same NAME stand by.`,
+A topic goes to the table of its name, and a topic SOURCE.SCHEMA.TABLE to SCHEMA.TABLE. A * in --topics
+stands for any characters, and also selects later topics. Further copies with the same NAME stand by.`,
 		Example: `  moldau pg sink reports --dsn-file reports.dsn --topics revenue --check
-  moldau pg sink reports --dsn-file reports.dsn --topics revenue,page-views=web.views --dead-letters`,
+  moldau pg sink reports --dsn-file reports.dsn --topics revenue,page-views=web.views --dead-letters
+  moldau pg sink replica --dsn-file replica.dsn --topics 'shop.*' --alter-tables`,
 		Args: argsBetween(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			if options.Routes, err = parseRoutes(topics); err != nil {
+			if options.Routes, options.Patterns, err = parseRoutes(topics); err != nil {
 				return err
 			}
 			options.IsDebezium = envelope == "debezium"
@@ -51,11 +53,11 @@ copies with the same NAME stand by.`,
 			if err != nil {
 				return err
 			}
-			connector := sink.New(runner, options)
+			s := sink.New(runner, options)
 			if !common.check {
-				return connector.Run(cmd.Context())
+				return s.Run(cmd.Context())
 			}
-			findings, err := connector.Check(cmd.Context())
+			findings, err := s.Check(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -64,7 +66,7 @@ copies with the same NAME stand by.`,
 	}
 	flags := cmd.Flags()
 	flags.SortFlags = false
-	flags.StringSliceVar(&topics, "topics", nil, "topics to write, each as TOPIC or TOPIC=TABLE")
+	flags.StringSliceVar(&topics, "topics", nil, "topics to write, each as TOPIC, TOPIC=TABLE or a pattern with *")
 	common.add(cmd)
 	flags.Var(newEnumFlag(&envelope, "none", "none", "debezium"), "envelope", "what surrounds the row in a value")
 	flags.StringSliceVar(&timeUnits, "time-units", nil,
@@ -72,7 +74,7 @@ copies with the same NAME stand by.`,
 	flags.BoolVar(&options.TrustTimeUnits, "trust-time-units", false,
 		"accept timestamps that suggest a mistake in --time-units: after the year 9999, or in early 1970")
 	flags.BoolVar(&options.AlterTables, "alter-tables", false,
-		"add and widen columns when a record needs it, instead of waiting")
+		"create the tables of a source, and add and widen columns, instead of waiting")
 	flags.BoolVar(&options.DeadLetters, "dead-letters", false,
 		"put bad records into the table moldau_dead_letters instead of waiting")
 	flags.BoolVar(&options.AllowRounding, "allow-rounding", false, "let columns round numbers and times")
@@ -98,26 +100,24 @@ func parseTimeUnits(entries []string) (map[string]time.Duration, error) {
 	return units, nil
 }
 
-func parseRoutes(topics []string) ([]sink.Route, error) {
+func parseRoutes(topics []string) (routes []sink.Route, patterns []string, err error) {
 	if len(topics) == 0 {
-		return nil, usagef("--topics is required")
+		return nil, nil, usagef("--topics is required")
 	}
-	var routes []sink.Route
 	for _, text := range topics {
 		topic, table, hasTable := strings.Cut(text, "=")
-		// Three parts are SOURCE.SCHEMA.TABLE. The quotes make PostgreSQL take each name literally.
-		if parts := strings.Split(topic, "."); !hasTable && len(parts) == 3 {
-			table = `"` + parts[1] + `"."` + parts[2] + `"`
-		} else if !hasTable {
-			table = `"` + topic + `"`
+		switch {
+		case topic == "" || (hasTable && (table == "" || connector.IsPattern(topic))):
+			return nil, nil, usagef("invalid entry %q in --topics; expected TOPIC, TOPIC=TABLE or a pattern", text)
+		case slices.ContainsFunc(routes, func(r sink.Route) bool { return r.Topic == topic }):
+			return nil, nil, usagef("--topics names %s twice; a second table needs a second sink", topic)
+		case hasTable:
+			routes = append(routes, sink.Route{Topic: topic, Table: table})
+		case connector.IsPattern(topic):
+			patterns = append(patterns, topic)
+		default:
+			routes = append(routes, sink.DefaultRoute(topic))
 		}
-		if topic == "" || table == "" {
-			return nil, usagef("invalid entry %q in --topics; expected TOPIC or TOPIC=TABLE", text)
-		}
-		if slices.ContainsFunc(routes, func(r sink.Route) bool { return r.Topic == topic }) {
-			return nil, usagef("--topics names %s twice; a second table needs a second sink", topic)
-		}
-		routes = append(routes, sink.Route{Topic: topic, Table: table})
 	}
-	return routes, nil
+	return routes, patterns, nil
 }

@@ -21,12 +21,14 @@ import (
 
 type sourceOptions struct {
 	connectorFlags
-	tables         []string
-	excluded       []string
-	format         string
-	envelope       string
-	partitions     int32
-	verifyInterval time.Duration
+	tables          []string
+	excludedTables  []string
+	excludedColumns []string
+	skipsCopy       bool
+	format          string
+	envelope        string
+	partitions      int32
+	verifyInterval  time.Duration
 }
 
 func newPostgresSource(c *cli) *cobra.Command {
@@ -34,15 +36,16 @@ func newPostgresSource(c *cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "source NAME",
 		Short: "Copy tables, and then each of their changes, to topics",
-		Long: `Copy the rows of each table to the compacted topic NAME.SCHEMA.TABLE, and then follow its changes.
+		Long: `Copy the rows of each table to the compacted topic NAME.SCHEMA.TABLE, and follow its changes.
 The key of a record is the primary key, its value is the row, and a deletion is a tombstone.
 Consumers with isolation.level=read_committed see each change exactly once.
 
 It creates the topics, and the publication and the replication slot moldau_NAME. PostgreSQL keeps
-its WAL until the source has read it. To add a table, restart the source with a longer list.
+its WAL until the source has read it. A pattern also selects tables that are created later.
 Further copies with the same NAME stand by.`,
 		Example: `  moldau pg source shop --dsn-file shop.dsn --tables public.orders,public.customers --check
   moldau pg source shop --dsn-file shop.dsn --tables public.orders,public.customers
+  moldau pg source shop --dsn-file shop.dsn --tables '*.*' --exclude-tables 'public.tmp_*'
   moldau pg source shop --dsn-file shop.dsn --tables public.orders --format avro
   moldau pg source shop --dsn-file shop.dsn --tables public.users --exclude-columns public.users.password_hash`,
 		Args: argsBetween(1, 1),
@@ -63,8 +66,12 @@ Further copies with the same NAME stand by.`,
 	}
 	o.add(cmd)
 	flags := cmd.Flags()
-	flags.StringSliceVar(&o.tables, "tables", nil, "tables to copy, as schema.table")
-	flags.StringSliceVar(&o.excluded, "exclude-columns", nil, "columns to leave out, as schema.table.column")
+	flags.StringSliceVar(&o.tables, "tables", nil, "tables to copy, as schema.table, where * stands for any characters")
+	flags.StringSliceVar(&o.excludedTables, "exclude-tables", nil, "exceptions from the patterns of --tables")
+	flags.StringSliceVar(&o.excludedColumns, "exclude-columns", nil,
+		"columns to leave out, as schema.table.column, where schema.table may be a pattern")
+	flags.BoolVar(&o.skipsCopy, "no-copy", false,
+		"write only the changes of existing tables, as after a move from Debezium")
 	flags.StringVar(&o.format, "format", "json", "json, or avro with the schema registry")
 	flags.StringVar(&o.envelope, "envelope", "none", "none, or debezium for JSON with before, after and op")
 	flags.Int32Var(&o.partitions, "partitions", 1, "partitions of each topic that it creates")
@@ -91,7 +98,11 @@ func (c *cli) newSource(name string, o sourceOptions) (*source.Source, error) {
 	case o.partitions < 1 || o.verifyInterval <= 0:
 		return nil, usagef("--partitions and --verify-interval must be positive")
 	}
-	excluded, err := parseColumnNames(o.excluded, tables)
+	excludedTables, err := parseTableNames(o.excludedTables)
+	if err != nil {
+		return nil, err
+	}
+	excludedColumns, err := parseColumnNames(o.excludedColumns, tables)
 	if err != nil {
 		return nil, err
 	}
@@ -100,13 +111,15 @@ func (c *cli) newSource(name string, o sourceOptions) (*source.Source, error) {
 		return nil, err
 	}
 	return &source.Source{
-		Runner:         runner,
-		Tables:         tables,
-		Excluded:       excluded,
-		Encoding:       encoding,
-		Partitions:     o.partitions,
-		VerifyInterval: o.verifyInterval,
-		Registry:       c.requireRegistry,
+		Runner:          runner,
+		Tables:          tables,
+		ExcludedTables:  excludedTables,
+		ExcludedColumns: excludedColumns,
+		SkipsFirstCopy:  o.skipsCopy,
+		Encoding:        encoding,
+		Partitions:      o.partitions,
+		VerifyInterval:  o.verifyInterval,
+		Registry:        c.requireRegistry,
 	}, nil
 }
 
@@ -140,7 +153,9 @@ func parseColumnNames(texts []string, tables []source.TableName) (map[source.Tab
 		dot := strings.LastIndexByte(text, '.')
 		table, err := source.ParseTableName(text[:max(dot, 0)])
 		column := text[dot+1:]
-		if err != nil || column == "" || !slices.Contains(tables, table) {
+		isSelected := slices.ContainsFunc(tables, func(pattern source.TableName) bool { return pattern.Matches(table) })
+		isColumn := column != "" && !connector.IsPattern(column)
+		if err != nil || !isColumn || (!isSelected && !table.IsPattern()) {
 			return nil, usagef("invalid column %q; write schema.table.column, with a table of --tables", text)
 		}
 		columns[table] = append(columns[table], column)
@@ -173,6 +188,7 @@ func checkSourceHasTables(connectors []admin.ConnectorStatus, name string, table
 
 func newPostgresResync(c *cli) *cobra.Command {
 	var texts []string
+	var options source.ResyncOptions
 	var yes confirmation
 	cmd := &cobra.Command{
 		Use:   "resync NAME",
@@ -182,9 +198,11 @@ the table no longer has. A running source starts within its --verify-interval, a
 you start it.
 
 Without --tables, it copies all tables. If the source cannot continue at its position, it also
-replaces its replication slot, in whichever database its DSN names.`,
+replaces its replication slot, in whichever database its DSN names. With --no-copy it does only that,
+as after a major upgrade. Changes that neither slot has sent are then missing from the topics.`,
 		Example: `  moldau pg resync shop --tables public.orders
-  moldau pg resync shop --yes`,
+  moldau pg resync shop --yes
+  moldau pg resync shop --no-copy`,
 		Args: argsBetween(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			name := args[0]
@@ -212,10 +230,13 @@ replaces its replication slot, in whichever database its DSN names.`,
 				what = "these tables"
 			}
 			action := fmt.Sprintf("write the rows of %s of %s to their topics again", what, name)
+			if options.SkipsCopy {
+				action = fmt.Sprintf("let %s continue with a new slot, without the changes that it has not read", name)
+			}
 			if err := c.askToProceed(cmd.Context(), yes, action, listNames(texts)); err != nil {
 				return err
 			}
-			if err := source.Resync(cmd.Context(), cl.Client, name, tables); err != nil {
+			if err := source.Resync(cmd.Context(), cl.Client, name, tables, options); err != nil {
 				return err
 			}
 			result := map[string]any{"source": name, "tables": append([]string{}, texts...)}
@@ -225,6 +246,8 @@ replaces its replication slot, in whichever database its DSN names.`,
 		},
 	}
 	cmd.Flags().StringSliceVar(&texts, "tables", nil, "tables to copy again, as schema.table (default: all)")
+	cmd.Flags().BoolVar(&options.SkipsCopy, "no-copy", false, "replace the slot if necessary, and copy nothing")
+	cmd.MarkFlagsMutuallyExclusive("tables", "no-copy")
 	yes.addFlag(cmd)
 	return cmd
 }

@@ -49,6 +49,7 @@ const (
 	ConnectorStarting ConnectorState = "starting"
 	ConnectorCopying  ConnectorState = "copying" // a source reads the existing rows of a table
 	ConnectorRunning  ConnectorState = "running"
+	ConnectorStalled  ConnectorState = "stalled"  // it waits for a response, so its figures are old
 	ConnectorRetrying ConnectorState = "retrying" // after an error that may pass
 	ConnectorStopped  ConnectorState = "stopped"  // by an error that needs an operator
 	ConnectorDown     ConnectorState = "down"     // shut down, or silent
@@ -64,6 +65,8 @@ type ConnectorStatus struct {
 	Host     string         `json:"host"`     // of the active process
 	Database string         `json:"database"` // host:port/name, or a warehouse
 	Time     time.Time      `json:"time"`     // of the report
+	// Inspected is when a PostgreSQL sink has last heard from its database.
+	Inspected time.Time `json:"inspected,omitzero"`
 
 	Position         string           `json:"position,omitempty"`         // a source's committed LSN
 	RetainedWALBytes *int64           `json:"retainedWalBytes,omitempty"` // by a source's slot
@@ -82,10 +85,11 @@ type ConnectorTable struct {
 	Error string `json:"error,omitempty"` // why this table waits for an operator
 	// Warning says why the topic of a working table may differ from it, with the remedy.
 	Warning string `json:"warning,omitempty"`
-	// Rows counts what the reporting process has written. While a source reads the existing rows of
-	// the table, it approaches RowsEstimate.
+	// Rows counts what the reporting process has written. While a source copies the table, it counts
+	// the copied rows instead, and approaches RowsEstimate in about SecondsLeft.
 	Rows         int64  `json:"rows"`
 	RowsEstimate int64  `json:"rowsEstimate,omitempty"`
+	SecondsLeft  int64  `json:"secondsLeft,omitempty"`
 	Lag          *int64 `json:"lag,omitempty"` // the offsets that a sink has not applied yet
 	DeadLetters  int64  `json:"deadLetters,omitempty"`
 }

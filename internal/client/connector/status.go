@@ -20,6 +20,9 @@ import (
 // stateCheckInterval is how soon a change of the state is published.
 const stateCheckInterval = 200 * time.Millisecond
 
+// inspectionAgeMax is the age of the last inspection at which a connector counts as stalled.
+const inspectionAgeMax = 15 * time.Second
+
 const scrapeTimeout = 10 * time.Second
 
 // Report changes the connector's status, which is published to the status topic in the background.
@@ -41,6 +44,15 @@ func (r *Runner) status() admin.ConnectorStatus {
 	s := r.mu.status
 	s.Tables = slices.Clone(s.Tables)
 	s.Time = time.Now()
+	age := s.Time.Sub(s.Inspected)
+	if s.State == admin.ConnectorRunning && !s.Inspected.IsZero() && age > inspectionAgeMax {
+		s.State = admin.ConnectorStalled
+		s.Error = fmt.Sprintf("it has waited for a response for %v, so its lag is unknown", age.Round(time.Second))
+		s.Hint = "it replaces a dead connection by itself; if this lasts, look for a lock in the database"
+		for i := range s.Tables {
+			s.Tables[i].Lag = nil
+		}
+	}
 	return s
 }
 

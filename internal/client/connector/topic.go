@@ -31,6 +31,9 @@ type Bounds struct{ Start, Stable, End int64 }
 
 // DescribeTopics returns a description for each of the names.
 func DescribeTopics(ctx context.Context, client *kgo.Client, names ...string) (map[string]Topic, error) {
+	if len(names) == 0 {
+		return nil, nil
+	}
 	requests := kadm.NewClient(client)
 	listed := time.Now()
 	details, err := requests.ListTopics(ctx, names...)

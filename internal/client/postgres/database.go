@@ -27,6 +27,7 @@ import (
 
 const (
 	connectTimeout = 10 * time.Second
+	poolerTimeout  = 2 * time.Second
 	closeTimeout   = 2 * time.Second
 )
 
@@ -101,8 +102,21 @@ func (d *Database) readConfig() (*pgx.ConnConfig, error) {
 		return isFixed
 	})
 	maps.Copy(config.RuntimeParams, settings)
+	delete(config.RuntimeParams, "replication")
 	if config.RuntimeParams["application_name"] == "" {
 		config.RuntimeParams["application_name"] = "moldau"
+	}
+	return config, nil
+}
+
+// readPoolerConfig leaves out the settings, because PgBouncer rejects them in the startup message.
+func (d *Database) readPoolerConfig() (*pgx.ConnConfig, error) {
+	config, err := d.readConfig()
+	if err != nil {
+		return nil, err
+	}
+	for name := range sessionSettings() {
+		delete(config.RuntimeParams, name)
 	}
 	return config, nil
 }
@@ -143,36 +157,51 @@ func (d *Database) Connect(ctx context.Context) (*pgx.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return connect(ctx, config)
+	conn, _, err := d.connectWatched(ctx, config)
+	return conn, err
 }
 
 // ConnectForWriting opens a connection with the role's search path, on which triggers may depend.
-// It applies the settings after connecting, because PgBouncer rejects them in the startup message.
+// It may go through a pooler in session mode.
 func (d *Database) ConnectForWriting(ctx context.Context) (*pgx.Conn, error) {
-	config, err := d.readConfig()
+	config, err := d.readPoolerConfig()
 	if err != nil {
 		return nil, err
 	}
+	conn, pid, err := d.connectWatched(ctx, config)
+	if err != nil {
+		return nil, err
+	}
+	if isPooled := pid != conn.PgConn().PID(); isPooled && d.isShared(ctx, config, conn, pid) {
+		Close(conn)
+		return nil, connector.Stopf("connect to PostgreSQL directly, or to a pool in session mode",
+			"%s is a pooler in transaction mode, which would give the sink's settings and locks to other clients", d)
+	}
 	var statements []string
 	for name, value := range sessionSettings() {
-		delete(config.RuntimeParams, name)
 		if name != "search_path" {
 			statements = append(statements, fmt.Sprintf("SET %s = '%s'", name, value))
 		}
 	}
-	config.AfterConnect = func(ctx context.Context, conn *pgconn.PgConn) error {
-		return conn.Exec(ctx, strings.Join(statements, "; ")).Close()
-	}
-	return connect(ctx, config)
-}
-
-func connect(ctx context.Context, config *pgx.ConnConfig) (*pgx.Conn, error) {
-	delete(config.RuntimeParams, "replication")
-	conn, err := pgx.ConnectConfig(ctx, config)
-	if err != nil {
-		return nil, fmt.Errorf("connect to PostgreSQL: %w", err)
+	if _, err := conn.Exec(ctx, strings.Join(statements, "; ")); err != nil {
+		Close(conn)
+		return nil, fmt.Errorf("configure the session: %w", err)
 	}
 	return conn, nil
+}
+
+// isShared reports whether a pooler gives the server process pid of conn to a second client, or another
+// process to conn. A full pool in session mode lets the second client wait.
+func (d *Database) isShared(ctx context.Context, config *pgx.ConnConfig, conn *pgx.Conn, pid uint32) bool {
+	waiting, cancel := context.WithTimeout(ctx, poolerTimeout)
+	defer cancel()
+	second, secondPID, err := d.connectWatched(waiting, config)
+	if err != nil {
+		return false
+	}
+	defer Close(second)
+	laterPID, err := serverPID(ctx, conn)
+	return secondPID == pid || (err == nil && laterPID != pid)
 }
 
 // ConnectReplication opens a connection for logical replication, with the same settings.

@@ -6,6 +6,9 @@ const (
 	OperationHeader = "pg.op"
 	// PositionHeader has the WAL position (LSN) of the commit or the copy, ":", and the change's number.
 	PositionHeader = "pg.position"
+	// SinceHeader is on the records of a resync or a TRUNCATE. It has the offset in the partition at
+	// which that began. When it ends, each key that was live has a record from that offset on.
+	SinceHeader = "pg.since"
 	// OmittedHeader is an array of the fields whose large values PostgreSQL has not sent, and which
 	// could not be read because the row or the column is gone. They have not changed.
 	OmittedHeader = "pg.omitted"

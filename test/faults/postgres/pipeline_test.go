@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os/exec"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
@@ -16,7 +15,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/moldau/moldau/internal/testkit/process"
 	"github.com/moldau/moldau/test/support/long"
 	"github.com/moldau/moldau/test/support/peers"
 	"github.com/moldau/moldau/test/support/subject"
@@ -218,19 +216,9 @@ func TestRevenueExample(t *testing.T) {
 	if !long.IsOn() {
 		t.Skip("run make test-long")
 	}
-	binary := filepath.Join(t.TempDir(), "revenue")
-	build := exec.Command("go", "build", "-o", binary, "./examples/revenue")
-	build.Dir = "../../.."
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
 	shop, reports := newRig(t), newRig(t)
-	for r, file := range map[*rig]string{shop: "shop.sql", reports: "reports.sql"} {
-		psql := exec.Command(r.server.Program("psql"), r.server.URL(r.name), "-f", "../../../examples/revenue/"+file)
-		if out, err := psql.CombinedOutput(); err != nil {
-			t.Fatalf("%v\n%s", err, out)
-		}
-	}
+	shop.runExampleSQL("revenue/shop.sql")
+	reports.runExampleSQL("revenue/reports.sql")
 	_, stderr, code := subject.RunCommand(t, "topic", "create", "revenue", "-c", "cleanup.policy=compact", "-b", shop.bootstrap)
 	if code != 0 {
 		t.Fatal(stderr)
@@ -240,13 +228,7 @@ func TestRevenueExample(t *testing.T) {
 		_, code := shop.run("status", "shop")
 		return code == 0
 	})
-	command := exec.Command(binary, "-brokers", shop.bootstrap)
-	command.Stderr = t.Output()
-	app, err := process.Start(command)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer app.Kill()
+	shop.startExample("revenue")
 	reports.start("sink", "reports", "--topics", "revenue")
 
 	const query = "SELECT * FROM revenue ORDER BY hour"

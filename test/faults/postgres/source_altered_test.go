@@ -175,24 +175,24 @@ func TestSinkKeepsRowsWhoseKeysChange(t *testing.T) {
 
 func TestSourceStreamsWhileAResyncWaits(t *testing.T) {
 	t.Parallel()
-	server := peers.StartPostgres(t, "fsync=off") // the open transaction would delay the snapshots of other tests
+	server := peers.StartPostgres(t, "fsync=off") // the open transaction would delay the slots of other tests
 	r := withSource(newRigOn(t, subject.Address(t), server), strings.ReplaceAll(partitioned, "@", "a")+
 		"INSERT INTO a VALUES (1, 1), (90, 1); CREATE TABLE b (id int PRIMARY KEY)")
 	r.stream("a,b").stop()
 	r.exec("DROP TABLE a_1")
 	open := r.connect()
-	open("BEGIN; SELECT pg_current_xact_id()")
+	open("BEGIN; DELETE FROM a WHERE false")
 	if output, code := r.run("resync", r.name, "--tables", "c", "--yes"); code == 0 {
 		t.Errorf("a misspelled table is accepted: %s", output)
 	}
 	r.resync("--tables", "a")
-	r.launch("a,b").awaitOutput("taking a snapshot")
+	r.launch("a,b").awaitOutput("the copy waits for open transactions")
 	r.exec("UPDATE a SET n = 2; INSERT INTO b VALUES (1)")
 	r.awaitEqual("b")
 	want := []string{`r {"id":1} {"id":1,"n":1}`, `r {"id":90} {"id":90,"n":1}`, `u {"id":90} {"id":90,"n":2}`}
 	r.awaitRecords("a", want...)
 	open("COMMIT")
-	r.awaitRecords("a", append(want, `r {"id":90} {"id":90,"n":2}`, `t {"id":1}`)...)
+	r.awaitRecords("a", append(want, `t {"id":1}`)...)
 }
 
 func TestSourceReplacesKeysWithAnotherSchemaID(t *testing.T) {
@@ -318,12 +318,12 @@ func testAlteredTopics(base *rig) {
 	write("written")
 	r.awaitWarning(source, "written", "another producer")
 
-	r.moldau("topic", "alter", r.topic("trimmed"), "-c", "cleanup.policy=delete")
-	source.awaitStop("cleanup.policy=delete", " topic alter ")
+	r.moldau("topic", "alter", r.topic("trimmed"), "-c", "cleanup.policy=delete", "-c", "flush.messages=2")
+	source.awaitStop("flush.messages=2", " topic alter ")
 	var offsets kadm.Offsets
 	offsets.AddOffset(r.topic("trimmed"), 0 /* partition */, 1 /* offset */, -1 /* epoch */)
 	must(r.kadm.DeleteRecords(ctx, offsets))
-	r.moldau("topic", "alter", r.topic("trimmed"), "-c", "cleanup.policy=compact")
+	r.moldau("topic", "alter", r.topic("trimmed"), "-c", "cleanup.policy=compact", "-c", "flush.messages=1")
 	write("written_while_down")
 	source = r.stream(list)
 	r.awaitWarning(source, "trimmed", "records were deleted")

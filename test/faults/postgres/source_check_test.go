@@ -91,7 +91,7 @@ func TestSourceRejectsWhatSQLCannotFix(t *testing.T) {
 
 func TestSourceChecksTheServer(t *testing.T) {
 	t.Parallel()
-	server := peers.StartPostgres(t, "fsync=off", "wal_level=replica", "max_replication_slots=1")
+	server := peers.StartPostgres(t, "fsync=off", "wal_level=replica", "max_replication_slots=0")
 	r := withSource(newRigOn(t, subject.Address(t), server), plainTable)
 	r.checkFails("a", "ALTER SYSTEM SET wal_level = logical;", "max_replication_slots")
 }

@@ -1,24 +1,26 @@
 package postgres
 
 import (
+	"bytes"
 	"encoding/hex"
-	"encoding/json"
+	"errors"
 	"fmt"
 	"os/exec"
-	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/jackc/pglogrepl"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/testkit/poll"
 	"github.com/moldau/moldau/test/support/long"
 	"github.com/moldau/moldau/test/support/peers"
 	"github.com/moldau/moldau/test/support/subject"
 )
 
 // The whole histories of LiteLLM (Prisma) and Wagtail (Django) run under one process of the source. A
-// second slot tells which changes PostgreSQL has logged.
+// second slot tells which changes PostgreSQL has logged. A sink follows, whose database is not migrated.
 func TestSourceFollowsMigrationHistories(t *testing.T) {
 	if !long.IsOn() {
 		t.Skip("run make test-long")
@@ -28,23 +30,19 @@ func TestSourceFollowsMigrationHistories(t *testing.T) {
 	broker, _, _ := subject.StartWithHTTPAPIs(t, quickBroker()...)
 	for application, format := range map[string]string{"litellm": "avro", "wagtail": "json"} {
 		t.Run(application, func(t *testing.T) {
-			migrate := func(r *rig, publication ...string) (tables, summary string) {
-				command := exec.Command(python, "testdata/migrate.py", application, r.server.URL(r.name))
-				command.Args = append(command.Args, publication...)
-				var stderr strings.Builder
-				command.Stderr = &stderr
-				output, err := command.Output()
-				if err != nil {
-					t.Fatalf("%v\n%s", err, &stderr)
-				}
-				tables, summary, _ = strings.Cut(strings.TrimSpace(string(output)), "\n")
-				return tables, summary
-			}
-			tables, _ := migrate(newRigOn(t, broker.Address, sharedServer(t)))
-			r := withSource(newRigOn(t, broker.Address, sharedServer(t)), plainTable)
-			source := r.stream("a,"+tables, "--format", format, "--verify-interval", "1s")
+			t.Parallel()
+			r := withSource(newRigOn(t, broker.Address, sharedServer(t)), "")
+			to := newRigOn(t, broker.Address, sharedServer(t))
+			source := r.stream("public.*", "--format", format, "--verify-interval", "1s")
+			to.start("sink", to.name, "--topics", r.name+".*", "--alter-tables")
 			r.exec(fmt.Sprintf("SELECT pg_create_logical_replication_slot('%s', 'pgoutput')", r.name))
-			_, summary := migrate(r.rig, r.slot())
+			migrate := exec.Command(python, "testdata/migrate.py", application, r.server.URL(r.name), r.slot())
+			var stderr strings.Builder
+			migrate.Stderr = &stderr
+			summary, err := migrate.Output()
+			if err != nil {
+				t.Fatalf("%v\n%s", err, &stderr)
+			}
 
 			changes := 0
 			logged := r.loggedPositions(r.name)
@@ -60,29 +58,38 @@ func TestSourceFollowsMigrationHistories(t *testing.T) {
 					return nil
 				})
 			}
-			patiently.UntilNoError(t, "the existing tables work", r.checkExistingTables)
+			remedies := 0
+			poll.Every(3*admin.ConnectorReportInterval).For(3*time.Minute).UntilNoError(t, "the sink is equal", func() error {
+				err := r.compareTables(to)
+				if err != nil {
+					remedies += r.applyRemedies(to)
+				}
+				return err
+			})
+			r.awaitStatus(0)
 			if changes < 1000 || strings.Contains(source.output.String(), "retrying") {
 				t.Error("want over 1,000 changes, and no retry")
 			}
-			t.Logf("%s; %d changes of %d tables", summary, changes, len(logged))
+			t.Logf("%s; %d changes of %d tables; %d remedies", bytes.TrimSpace(summary), changes, len(logged), remedies)
 		})
 	}
 }
 
-// checkExistingTables ignores a table that was dropped before its first copy, which the source cannot
-// tell from a misspelled one.
-func (r *sourceRig) checkExistingTables() error {
-	output, _ := r.run("status", r.name, "-o", "json")
-	var reports []admin.ConnectorStatus
-	if err := json.NewDecoder(strings.NewReader(output)).Decode(&reports); err != nil {
-		return err
+// compareTables compares a sink with the source's current tables and columns, as far as they have a key.
+func (r *sourceRig) compareTables(sink *rig) error {
+	const selects = `SELECT format('SELECT ROW(%s)::text FROM %s ORDER BY 1',
+			string_agg(quote_ident(attname), ', '), c.oid::regclass)
+		FROM pg_class c JOIN pg_index ON indrelid = c.oid AND indisprimary
+		JOIN pg_attribute ON attrelid = c.oid AND attnum > 0 AND NOT attisdropped AND attgenerated = ''
+		WHERE relnamespace = 'public'::regnamespace GROUP BY c.oid`
+	for sql := range strings.Lines(r.query(selects)) {
+		got, err := querySQL(r.t.Context(), sink.server.URL(sink.name), sql)
+		if want := r.query(sql); err != nil || got != want {
+			return errors.Join(err, fmt.Errorf("%sgot  %s\nwant %s", sql, got, want))
+		}
 	}
-	status := reports[0]
-	status.Tables = slices.DeleteFunc(status.Tables, func(t admin.ConnectorTable) bool {
-		return strings.HasPrefix(t.Error, "the table "+t.Table+" does not exist")
-	})
-	if !status.IsWorking() {
-		return fmt.Errorf("the status is %s", output)
+	if output, code := sink.run("status", sink.name); code != 0 {
+		return errors.New(output)
 	}
 	return nil
 }

@@ -27,7 +27,7 @@ type sourceRig struct {
 // withSource runs setup in the rig's database.
 func withSource(r *rig, setup string) *sourceRig {
 	r.t.Helper()
-	client, err := kgo.NewClient(kgo.SeedBrokers(strings.Split(r.bootstrap, ",")...))
+	client, err := kgo.NewClient(kgo.SeedBrokers(strings.Split(r.bootstrap, ",")...), kgo.MetadataMinAge(10*time.Millisecond))
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -70,7 +70,7 @@ func (r *sourceRig) topic(table string) string { return r.name + ".public." + ta
 
 func (r *sourceRig) slot() string { return "moldau_" + r.name }
 
-type sourceRecord struct{ op, position, key, value, omitted, exact string }
+type sourceRecord struct{ op, position, key, value, omitted, exact, since string }
 
 // visit reads the committed records of a topic, partition by partition.
 func (r *sourceRig) visit(topic string, visit func(sourceRecord)) error {
@@ -87,6 +87,7 @@ func (r *sourceRig) visit(topic string, visit func(sourceRecord)) error {
 				"pg.position": &record.position,
 				"pg.omitted":  &record.omitted,
 				"pg.exact":    &record.exact,
+				"pg.since":    &record.since,
 			}
 			for _, header := range found.Headers {
 				if field := fields[string(header.Key)]; field != nil {
@@ -194,7 +195,7 @@ func (r *sourceRig) awaitWarning(c *connector, table, cause string) {
 }
 
 // awaitStatus waits until `moldau pg status` has an exit code and all the texts.
-func (r *sourceRig) awaitStatus(wantCode int, texts ...string) {
+func (r *rig) awaitStatus(wantCode int, texts ...string) {
 	r.t.Helper()
 	patiently.UntilNoError(r.t, fmt.Sprintf("the status has %q", texts), func() error {
 		output, code := r.run("status", r.name)

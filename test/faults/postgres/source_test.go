@@ -69,13 +69,13 @@ func TestSourceKeepsLargeValues(t *testing.T) {
 	r := withSource(newRig(t), `CREATE TABLE a (id int PRIMARY KEY, n int, body text);
 		ALTER TABLE a REPLICA IDENTITY FULL, ALTER body SET STORAGE EXTERNAL`)
 	source := r.stream("a")
-	r.exec("INSERT INTO a VALUES (1, 1, repeat('x', 50000)); UPDATE a SET n = 2; UPDATE a SET id = 2")
+	r.exec("INSERT INTO a VALUES (1, 1, repeat('x', 2000000)); UPDATE a SET n = 2; UPDATE a SET id = 2")
 	r.awaitEqual("a")
 
-	r.exec("INSERT INTO a VALUES (3, 3, repeat('y', 2000000))")
-	r.awaitStatus(1, "retrying", `the row {"id":3} of public.a needs 2000`, "max.message.bytes")
+	r.exec("INSERT INTO a VALUES (3, 3, repeat('y', 9000000))")
+	r.awaitStatus(1, "retrying", `the row {"id":3} of public.a needs 9000`, "max.message.bytes")
 	source.awaitOutput("retained_wal_bytes=")
-	r.moldau("topic", "alter", r.topic("a"), "-c", "max.message.bytes=3000000")
+	r.moldau("topic", "alter", r.topic("a"), "-c", "max.message.bytes=10000000")
 	r.awaitEqual("a")
 	r.awaitStatus(0)
 }
@@ -83,10 +83,10 @@ func TestSourceKeepsLargeValues(t *testing.T) {
 func TestSourceCopiesTheOtherTablesIfARowIsTooLarge(t *testing.T) {
 	t.Parallel()
 	r := withSource(newRig(t), plainTable+`CREATE TABLE b (id int PRIMARY KEY, body text);
-		INSERT INTO b VALUES (1, repeat('y', 2000000))`)
+		INSERT INTO b VALUES (1, repeat('y', 9000000))`)
 	r.stream("b,a").awaitOutput("max.message.bytes")
 	r.awaitEqual("a")
-	r.moldau("topic", "alter", r.topic("b"), "-c", "max.message.bytes=3000000")
+	r.moldau("topic", "alter", r.topic("b"), "-c", "max.message.bytes=10000000")
 	r.awaitEqual("b")
 }
 
@@ -121,9 +121,9 @@ func TestSourceResumesWithinATransaction(t *testing.T) {
 	run("BEGIN; INSERT INTO a VALUES (0)")
 	r.exec("INSERT INTO a VALUES (-1)")
 	run(`INSERT INTO b VALUES (1); TRUNCATE b; COPY a (id) FROM PROGRAM 'seq 1 100'; TRUNCATE b;
-		COPY a (id) FROM PROGRAM 'seq 101 200'; INSERT INTO a VALUES (201, repeat('x', 2000000)); COMMIT`)
+		COPY a (id) FROM PROGRAM 'seq 101 200'; INSERT INTO a VALUES (201, repeat('x', 9000000)); COMMIT`)
 	source.awaitOutput("max.message.bytes")
-	r.moldau("topic", "alter", r.topic("a"), "-c", "max.message.bytes=3000000")
+	r.moldau("topic", "alter", r.topic("a"), "-c", "max.message.bytes=10000000")
 	if counts := r.awaitEqual("a"); counts["c"] != 203 {
 		t.Errorf("got %v", counts)
 	}
@@ -165,9 +165,9 @@ func TestSourceCopiesUnderLoad(t *testing.T) {
 	}
 }
 
-// The copied row of a counter must equal the update before it. Overlapping transactions make the
-// snapshots wait.
-func TestSourceCopiesAtThePositionOfTheSnapshot(t *testing.T) {
+// The copied row of a counter must equal the update before it. Overlapping transactions must not
+// keep the copies from ending.
+func TestSourceCopiesAtThePositionOfTheStream(t *testing.T) {
 	t.Parallel()
 	r := withSource(newRig(t), plainTable)
 	source := r.stream("a")
@@ -270,8 +270,8 @@ func TestSourceFrozenCopyLeavesTheSlotAlone(t *testing.T) {
 	r.awaitRecords("a", `r {"id":1} {"id":1,"n":1}`, `u {"id":1} {"id":1,"n":2}`)
 }
 
-// A rewritten table looks empty to an older snapshot. The source registers its schemas between taking the
-// snapshot and reading the table, so a proxy of the registry can rewrite it at that moment.
+// The source registers its schemas between reading the definition and the rows, so a proxy of the
+// registry can rewrite the table at that moment.
 func TestSourceCopiesAgainAfterARewrite(t *testing.T) {
 	subject.SkipIfExternal(t)
 	t.Parallel()
@@ -293,7 +293,7 @@ func TestSourceCopiesAgainAfterARewrite(t *testing.T) {
 		httputil.NewSingleHostReverseProxy(target).ServeHTTP(w, request)
 	}))
 	defer proxy.Close()
-	r.stream("a", "--format", "avro", "--registry", proxy.URL).awaitOutput("was altered after the snapshot")
+	r.stream("a", "--format", "avro", "--registry", proxy.URL).awaitOutput("the column n was converted")
 	got := r.moldau("consume", r.topic("a"), "--registry", registry, "--max", "1", "--decode", "-f", "%v")
 	if want := `{"id":1,"n":7}`; got != want {
 		t.Errorf("got %s, want %s", got, want)

@@ -3,8 +3,13 @@ import { get } from './api.js';
 import { bytes, h, number, time, topicLink } from './dom.js';
 import { badge, notice, numeric, slot, table } from './widgets.js';
 
-const tones = { running: 'good', retrying: 'warn', stopped: 'bad', down: 'bad' };
-const rows = (t) => (t.rowsEstimate ? `${number(t.rows)} of about ${number(t.rowsEstimate)}` : number(t.rows));
+const tones = { running: 'good', stalled: 'warn', retrying: 'warn', stopped: 'bad', down: 'bad' };
+
+function rows(t) {
+  const total = t.rowsEstimate ? ` of about ${number(t.rowsEstimate)}` : '';
+  const left = t.secondsLeft ? `, ${number(Math.ceil(t.secondsLeft / 60))} min left` : '';
+  return number(t.rows) + total + left;
+}
 
 export function connectorsPage(page) {
   const errors = slot((failed) =>

@@ -2,6 +2,7 @@ package sink
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"math"
 	"regexp"
@@ -14,10 +15,16 @@ import (
 
 // alteration returns the statement after which the table may accept a rejected change, or "". It
 // only adds and widens, so it loses no value.
-func (d *decoder) alteration(c change, bad *badRecord) string {
+func (w *writer) alteration(ctx context.Context, c change, bad *badRecord) (_ string, err error) {
+	d := w.decoder
 	var actions []string
 	for _, field := range c.unknown {
 		sqlType := cmp.Or(d.sourceType(c, field.name), inferType(field.kind))
+		if sqlType != "" && d.table.isCreated {
+			if sqlType, err = w.availableType(ctx, sqlType, textLike(sqlType)); err != nil {
+				return "", err
+			}
+		}
 		if sqlType != "" {
 			actions = append(actions, "ADD "+pgx.Identifier{field.name}.Sanitize()+" "+sqlType)
 		}
@@ -32,9 +39,9 @@ func (d *decoder) alteration(c change, bad *badRecord) string {
 		}
 	}
 	if len(actions) == 0 {
-		return ""
+		return "", nil
 	}
-	return fmt.Sprintf("ALTER TABLE %s %s;", d.table.name, strings.Join(actions, ", "))
+	return fmt.Sprintf("ALTER TABLE %s %s;", d.table.name, strings.Join(actions, ", ")), nil
 }
 
 // typeSyntax matches what PostgreSQL's format_type prints. Any producer can name a type, so it must

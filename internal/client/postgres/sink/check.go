@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/moldau/moldau/internal/client/connector"
 	"github.com/moldau/moldau/internal/client/postgres"
 )
 
@@ -27,7 +28,7 @@ func (s *Sink) Check(ctx context.Context) (postgres.Findings, error) {
 }
 
 // check tests the preconditions. With isStarting, it leaves the problems of tables that the sink has
-// written before to inspectTable, so that only those tables wait.
+// written before or that a pattern matches to inspectTable, so that only those wait.
 func (s *session) check(ctx context.Context, isStarting bool) (postgres.Findings, error) {
 	findings, err := s.checkOwnTables(ctx)
 	if err != nil {
@@ -47,14 +48,13 @@ func (s *session) check(ctx context.Context, isStarting bool) (postgres.Findings
 	if err := s.describeTopics(ctx); err != nil {
 		return nil, err
 	}
-	topicOfTable := map[string]string{}
 	for _, f := range s.feeds {
 		ofTable, err := s.checkTable(ctx, f)
 		if err != nil {
 			return nil, err
 		}
-		canWait := isStarting && len(f.positions) > 0
-		if !canWait {
+		canWait := isStarting && (len(f.positions) > 0 || f.isMatched)
+		if !canWait && !s.canCreate(f) {
 			findings = append(findings, ofTable...)
 		}
 		if !f.topicInfo.Exists {
@@ -63,14 +63,9 @@ func (s *session) check(ctx context.Context, isStarting bool) (postgres.Findings
 		if ofTable.Err() != nil || !f.topicInfo.Exists || !canReadPositions {
 			continue
 		}
-		if other, isTaken := topicOfTable[f.table.name]; isTaken && f.table.hasKey() {
-			findings = append(findings, postgres.Finding{
-				Problem: fmt.Sprintf("the topics %s and %s both go to %s, in no order", other, f.Topic, f.table.name),
-				Remedy:  "Give each topic its own table.",
-			})
+		if !isStarting || !f.isMatched {
+			findings = append(findings, s.checkLog(f)...)
 		}
-		topicOfTable[f.table.name] = f.Topic
-		findings = append(findings, s.checkLog(f)...)
 		if canWait {
 			continue
 		}
@@ -81,7 +76,17 @@ func (s *session) check(ctx context.Context, isStarting bool) (postgres.Findings
 		findings = append(findings, ofPositions...)
 	}
 	ofTriggers, err := s.checkTriggers(ctx)
-	return slices.Concat(findings, ofTriggers, checkTimeUnits(s.options.TimeUnits, s.feeds)), err
+	return slices.Concat(findings, ofTriggers, s.checkPatterns(), checkTimeUnits(s.options.TimeUnits, s.feeds)), err
+}
+
+func (s *session) checkPatterns() (findings postgres.Findings) {
+	for _, pattern := range s.options.Patterns {
+		if !slices.ContainsFunc(s.feeds, func(f *feed) bool { return connector.Matches(pattern, f.Topic) }) {
+			problem := fmt.Sprintf("no topic matches %s, so the sink waits for one", pattern)
+			findings = append(findings, postgres.Finding{Problem: problem, IsWarning: true})
+		}
+	}
+	return findings
 }
 
 func missingTopic(f *feed) postgres.Finding {
@@ -246,13 +251,34 @@ func (s *session) checkTable(ctx context.Context, f *feed) (postgres.Findings, e
 		return nil, fmt.Errorf("describe %s: %w", f.Table, err)
 	}
 	if described == nil {
-		return postgres.Findings{{
-			Problem: fmt.Sprintf("there is no table %s for the topic %s", f.Table, f.Topic),
-			Remedy:  "Create it with a column for each field, or name another one: --topics " + f.Topic + "=TABLE",
-		}}, nil
+		return postgres.Findings{s.missingTable(f)}, nil
 	}
 	f.table = described
+	f.tableVersion = described.version
+	for _, other := range s.feeds[:f.index] {
+		if other.table != nil && other.table.name == f.table.name && f.table.hasKey() {
+			problem := fmt.Sprintf("the topics %s and %s both go to %s, in no order",
+				other.Topic, f.Topic, f.table.name)
+			return postgres.Findings{{Problem: problem, Remedy: "Give each topic its own table."}}, nil
+		}
+	}
 	return s.queryProblems(ctx, tableProblems, f.table.oid, len(f.topicInfo.Partitions), f.table.name)
+}
+
+func (s *session) missingTable(f *feed) postgres.Finding {
+	missing := postgres.Finding{
+		Problem: fmt.Sprintf("there is no table %s for the topic %s", f.Table, f.Topic),
+		Remedy:  "Create it with a column for each field, or name another one: --topics " + f.Topic + "=TABLE",
+	}
+	switch {
+	case f.source() == "":
+	case !s.options.AlterTables:
+		missing.Remedy += ". With --alter-tables, the sink creates the tables of a source."
+	case len(f.positions) > 0:
+		missing.SQL = s.deletePositions(f)
+		missing.Remedy = "That creates and fills it again."
+	}
+	return missing
 }
 
 // checkPositions compares the loaded positions with the table.

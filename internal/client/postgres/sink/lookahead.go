@@ -3,6 +3,7 @@ package sink
 import (
 	"context"
 	"fmt"
+	"strconv"
 	"strings"
 	"time"
 
@@ -21,9 +22,8 @@ const (
 // partition. Rows from before a migration may never fit the migrated table. A resync or a TRUNCATE
 // writes or deletes each live key, so the table needs only the deletions that precede it.
 type lookahead struct {
-	next      int64  // the first offset that has not been read
-	copyStart int64  // the first offset of the last resync or TRUNCATE
-	copyLSN   string // which all its records share
+	next      int64 // the first offset that has not been read
+	copyStart int64 // the offset at which the last resync or TRUNCATE began
 	// deleted has the offsets of later deletions, by key. A resync writes nothing to a partition
 	// whose rows are all deleted.
 	deleted map[string]int64
@@ -31,16 +31,12 @@ type lookahead struct {
 
 func (l *lookahead) add(r *kgo.Record) {
 	l.next = r.Offset + 1
-	switch header(r, postgres.OperationHeader) {
-	case "r", "t", "k":
-		if lsn, _, _ := strings.Cut(header(r, postgres.PositionHeader), ":"); lsn != l.copyLSN {
-			l.copyStart, l.copyLSN = r.Offset, lsn
-			clear(l.deleted)
-		}
-	case "d":
-		if len(l.deleted) < deletedKeysMax {
-			l.deleted[string(r.Key)] = r.Offset
-		}
+	if since, err := strconv.ParseInt(header(r, postgres.SinceHeader), 10, 64); err == nil && since > l.copyStart {
+		l.copyStart = min(since, r.Offset)
+		clear(l.deleted)
+	}
+	if header(r, postgres.OperationHeader) == "d" && len(l.deleted) < deletedKeysMax {
+		l.deleted[string(r.Key)] = r.Offset
 	}
 }
 
@@ -60,9 +56,8 @@ func (s *session) lookAhead(ctx context.Context, f *feed, r *kgo.Record) (bool, 
 		return false, nil
 	}
 	l := f.lookaheads[r.Partition]
-	// Starting at r could take the middle of a copy for its start, and skip the rows before r.
-	if unapplied := f.positions[r.Partition].next; l == nil || l.next < unapplied {
-		l = &lookahead{next: unapplied, deleted: map[string]int64{}}
+	if l == nil || l.next < r.Offset {
+		l = &lookahead{next: r.Offset, deleted: map[string]int64{}}
 		f.lookaheads[r.Partition] = l
 	}
 	end := f.topicInfo.Partitions[r.Partition].Stable

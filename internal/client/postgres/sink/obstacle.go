@@ -28,7 +28,7 @@ func (o *obstacle) Error() string {
 // alterOrHold alters the table if the sink may. Otherwise it moves the records from the obstacle on
 // out of the batch. Neither is needed if the record turns out to be outdated.
 func (s *session) alterOrHold(ctx context.Context, b batch, o *obstacle) error {
-	f := s.feedOf(o.record.Topic)
+	f := s.feedsByTopic[o.record.Topic]
 	isOutdated, err := s.lookAhead(ctx, f, o.record)
 	if err != nil {
 		return err
@@ -42,10 +42,7 @@ func (s *session) alterOrHold(ctx context.Context, b batch, o *obstacle) error {
 	}
 	// A statement can succeed without an effect, as with a precision above PostgreSQL's limit.
 	if o.alteration != "" && s.options.AlterTables && o.alteration != s.lastAlteration {
-		s.runner.Log.Info("altering a table", "statement", o.alteration)
-		// Readers queue behind a statement that waits for its lock. The timeout is longer than the
-		// second after which autovacuum yields.
-		_, err := s.conn.Exec(ctx, "SET LOCAL lock_timeout = '2s'; "+o.alteration)
+		err := s.alterTable(ctx, o.alteration)
 		if postgres.SQLState(err) == "" { // it has succeeded, or the connection has failed
 			s.lastAlteration = o.alteration
 			return err
@@ -60,6 +57,14 @@ func (s *session) alterOrHold(ctx context.Context, b batch, o *obstacle) error {
 	b[f] = b[f][:i]
 	s.pause(f, o.Error()+". "+o.remedy)
 	return nil
+}
+
+func (s *session) alterTable(ctx context.Context, statement string) error {
+	s.runner.Log.Info("altering a table", "statement", statement)
+	// Readers queue behind a statement that waits for its lock. The timeout is longer than the
+	// second after which autovacuum yields.
+	_, err := s.conn.Exec(ctx, "SET LOCAL lock_timeout = '2s'; "+statement)
+	return err
 }
 
 // indexRemedy is a query for the remedy if the unique index $1 rejects a row. The sink does not delete
@@ -78,17 +83,31 @@ func (s *session) pause(f *feed, problem string) {
 
 // checkFeed returns the reasons for which a feed has to wait.
 func (s *session) checkFeed(ctx context.Context, f *feed) (postgres.Findings, error) {
+	load := s.loadPositions
+	if f.isStarted {
+		load = s.reloadPositions // an operator may have applied a remedy
+	}
+	if err := load(ctx, f); err != nil {
+		return nil, err
+	}
 	findings, err := s.checkTable(ctx, f)
+	if err == nil && s.canCreate(f) && f.topicInfo.Exists {
+		findings, err = s.createTable(ctx, f)
+	}
 	switch {
-	case err != nil || len(findings) > 0:
-		return findings, err
+	case err != nil:
+		return nil, err
 	case !f.topicInfo.Exists:
 		return postgres.Findings{missingTopic(f)}, nil
-	case len(s.checkLog(f)) > 0: // the sink restarts, checks again with fresh metadata, and stops
+	case len(findings) > 0:
+		return findings, nil
+	case len(s.checkLog(f)) > 0 && f.isMatched && !f.isStarted:
+		return s.checkLog(f), nil
+	case len(s.checkLog(f)) > 0: // the sink restarts, and checks again with fresh metadata
 		return nil, fmt.Errorf("the topic %s no longer matches the stored offsets", f.Topic)
 	}
-	if err := s.reloadPositions(ctx, f); err != nil { // an operator may have applied a remedy
-		return nil, err
+	if findings, err := s.followLayout(ctx, f); err != nil || len(findings) > 0 {
+		return findings, err
 	}
 	return s.checkPositions(ctx, f)
 }

@@ -108,13 +108,17 @@ func (s *session) initializePositions(ctx context.Context, f *feed) error {
 	return s.loadPositions(ctx, f)
 }
 
-// insertPositions returns the statement that starts all partitions without a position at their start.
-func (s *session) insertPositions(f *feed) string {
+// insertPositions returns the statement that starts all partitions without a position at their start,
+// or at their entry in starts if that is higher.
+func (s *session) insertPositions(f *feed, starts ...int64) string {
 	var rows []string
 	for _, partition := range slices.Sorted(maps.Keys(f.topicInfo.Partitions)) {
+		start := f.topicInfo.Partitions[partition].Start
+		if int(partition) < len(starts) {
+			start = max(start, starts[partition])
+		}
 		if _, isStored := f.positions[partition]; !isStored {
-			rows = append(rows, fmt.Sprintf("(%s, %s, %d, %d)",
-				quote(s.runner.Name), quote(f.Topic), partition, f.topicInfo.Partitions[partition].Start))
+			rows = append(rows, fmt.Sprintf("(%s, %s, %d, %d)", quote(s.runner.Name), quote(f.Topic), partition, start))
 		}
 	}
 	return fmt.Sprintf("INSERT INTO %s (sink, topic, partition, next_offset) VALUES %s;",
@@ -175,12 +179,7 @@ func expectOneRow(tag pgconn.CommandTag) error {
 // offsets that were listed earlier. Once all positions have reached them, the sink is caught up as
 // of that listing, and the latest listing becomes the next target.
 func (f *feed) noteProgress() {
-	precision := caughtUpPrecision
-	if f.topicInfo.TombstoneLifetime > 0 {
-		// caughtUp must stay well within delete.retention.ms, or mayMissTombstones would stop an
-		// idle sink.
-		precision = min(precision, f.topicInfo.TombstoneLifetime/10)
-	}
+	precision := f.withinTombstoneLifetime(caughtUpPrecision)
 	isCaughtUp := true
 	for partition, p := range f.positions {
 		isCaughtUp = isCaughtUp && p.next >= f.catchUpTarget.Partitions[partition].Stable
@@ -195,4 +194,13 @@ func (f *feed) noteProgress() {
 	if isCaughtUp {
 		f.catchUpTarget = f.topicInfo
 	}
+}
+
+// withinTombstoneLifetime shortens a delay of caughtUp. That must stay well within delete.retention.ms,
+// or mayMissTombstones would stop an idle sink.
+func (f *feed) withinTombstoneLifetime(delay time.Duration) time.Duration {
+	if lifetime := f.topicInfo.TombstoneLifetime; lifetime > 0 {
+		return min(delay, lifetime/10)
+	}
+	return delay
 }

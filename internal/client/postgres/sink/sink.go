@@ -15,6 +15,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -35,7 +36,7 @@ const (
 	fetchWaitMax    = 500 * time.Millisecond
 	// commitIntervalMin keeps a trickle of records from causing a transaction each.
 	commitIntervalMin = 25 * time.Millisecond
-	// inspectionInterval is how often the topics and idle tables are checked, and the lag is measured.
+	// inspectionInterval is how often the topics and the waiting tables are checked, and the lag is measured.
 	inspectionInterval = 2 * time.Second
 
 	// becomeReplica turns off triggers and foreign keys, as PostgreSQL's own replication does. It lasts
@@ -49,9 +50,20 @@ type Route struct {
 	Table string // as in SQL, such as public."Orders"
 }
 
+// DefaultRoute leads a topic SOURCE.SCHEMA.TABLE to SCHEMA.TABLE, and any other to the table of its name.
+func DefaultRoute(topic string) Route {
+	name := pgx.Identifier{topic}
+	if parts := strings.Split(topic, "."); len(parts) == 3 {
+		name = parts[1:]
+	}
+	return Route{Topic: topic, Table: name.Sanitize()}
+}
+
 // Options say what a sink writes. No two routes may have the same topic.
 type Options struct {
 	Routes []Route
+	// Patterns select more topics, also later ones, which take their DefaultRoute. A * is any text.
+	Patterns []string
 	// Schema holds the sink's own tables, moldau_offsets and moldau_dead_letters.
 	Schema string
 	// Schemas returns the schema registry, once for each start of the work.
@@ -59,7 +71,7 @@ type Options struct {
 
 	IsDebezium      bool     // values are Debezium's change events
 	DeadLetters     bool     // bad records go to a table instead of making theirs wait
-	AlterTables     bool     // the sink adds and widens columns
+	AlterTables     bool     // the sink creates tables, and adds and widens columns
 	AllowRounding   bool     // a column may round a number or a time
 	IgnoreDeletions bool     // skip deletions for tables without a primary key
 	IgnoreFields    []string // fields that are not written
@@ -78,16 +90,13 @@ type Sink struct {
 	options Options
 	mu      struct {
 		sync.Mutex
-		tables []admin.ConnectorTable // by route
+		tables []admin.ConnectorTable // by feed.index
 	}
 }
 
 // New returns a sink, and adds its metrics to the runner.
 func New(runner *postgres.Runner, options Options) *Sink {
 	s := &Sink{runner: runner, options: options}
-	for _, route := range options.Routes {
-		s.mu.tables = append(s.mu.tables, admin.ConnectorTable{Table: route.Table, Topic: route.Topic})
-	}
 	runner.Metrics = s.writeMetrics
 	return s
 }
@@ -101,8 +110,10 @@ type session struct {
 	conn           *pgx.Conn
 	kafka          *kgo.Client
 	schemas        recordjson.Schemas
-	feeds          []*feed // by route
-	isReplica      bool    // the role may run becomeReplica
+	feeds          []*feed
+	feedsByTopic   map[string]*feed
+	layouts        map[string]*layoutLog // by source
+	isReplica      bool                  // the role may run becomeReplica
 	lastAlteration string
 }
 
@@ -110,9 +121,13 @@ type session struct {
 type feed struct {
 	Route
 	index           int
-	topicInfo       connector.Topic // the ID and the offsets of the topic, as of the last inspection
-	table           *table          // nil until it is found
-	isStarted       bool            // the client consumes the topic
+	isMatched       bool             // by a pattern
+	layout          *postgres.Layout // of the source's table; nil unless it is needed and known
+	tableVersion    string           // at its last inspection
+	nextInspection  time.Time        // of its table, unless there is a reason
+	topicInfo       connector.Topic  // the ID and the offsets of the topic, as of the last inspection
+	table           *table           // nil until it is found
+	isStarted       bool             // the client consumes the topic
 	hasWarnedOfNull bool
 	positions       map[int32]position   // the next offsets, as stored in the database, by partition
 	lookaheads      map[int32]*lookahead // by partition, after an obstacle
@@ -140,12 +155,29 @@ func (s *Sink) open(ctx context.Context) (*session, error) {
 		postgres.Close(conn)
 		return nil, err
 	}
-	opened := &session{Sink: s, conn: conn, kafka: kafka}
-	opened.schemas = s.options.Schemas(ctx)
-	for i, route := range s.options.Routes {
-		opened.feeds = append(opened.feeds, &feed{Route: route, index: i, lookaheads: map[int32]*lookahead{}})
+	opened := &session{
+		Sink:         s,
+		conn:         conn,
+		kafka:        kafka,
+		schemas:      s.options.Schemas(ctx),
+		feedsByTopic: map[string]*feed{},
+		layouts:      map[string]*layoutLog{},
+	}
+	for _, route := range s.options.Routes {
+		opened.addFeed(route)
+	}
+	if err := opened.discoverTopics(ctx); err != nil {
+		opened.close()
+		return nil, err
 	}
 	return opened, nil
+}
+
+func (s *session) addFeed(route Route) *feed {
+	f := &feed{Route: route, index: len(s.feeds), lookaheads: map[int32]*lookahead{}}
+	s.feeds = append(s.feeds, f)
+	s.feedsByTopic[route.Topic] = f
+	return f
 }
 
 func (s *session) close() {
@@ -241,7 +273,7 @@ func (s *session) sortByFeed(fetches kgo.Fetches) (batch, error) {
 	sorted := batch{}
 	for _, fetch := range fetches {
 		for _, fetched := range fetch.Topics {
-			f := s.feedOf(fetched.Topic)
+			f := s.feedsByTopic[fetched.Topic]
 			if fetched.TopicID != [16]byte{} && fetched.TopicID != f.topicInfo.ID {
 				return nil, fmt.Errorf("the ID of the topic %s has changed", f.Topic) // the restart will fail too
 			}
@@ -255,13 +287,9 @@ func (s *session) sortByFeed(fetches kgo.Fetches) (batch, error) {
 	return sorted, nil
 }
 
-func (s *session) feedOf(topic string) *feed {
-	return s.feeds[slices.IndexFunc(s.feeds, func(f *feed) bool { return f.Topic == topic })]
-}
-
 func (s *session) explainFetchError(failed kgo.FetchError) error {
 	if lost, ok := errors.AsType[*kgo.ErrDataLoss](failed.Err); ok {
-		f := s.feedOf(failed.Topic)
+		f := s.feedsByTopic[failed.Topic]
 		return postgres.Findings{s.truncatedLog(f, failed.Partition, lost.ResetTo)}.Err()
 	}
 	if errors.Is(failed.Err, kerr.OffsetOutOfRange) { // the next start compares the offset with the log
@@ -327,6 +355,7 @@ func (s *session) tryCommit(ctx context.Context, b batch) error {
 	for f, written := range outcomes {
 		s.report(f, written)
 	}
+	s.publishStatus()
 	return nil
 }
 
@@ -365,6 +394,23 @@ func (s *session) lockTable(ctx context.Context, f *feed) error {
 	return nil
 }
 
+// listFeeds makes the status list the session's feeds, with the counts of earlier sessions.
+func (s *session) listFeeds() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	byTopic := map[string]admin.ConnectorTable{}
+	for _, t := range s.mu.tables {
+		byTopic[t.Topic] = t
+	}
+	s.mu.tables = nil
+	for _, f := range s.feeds {
+		t := cmp.Or(byTopic[f.Topic], admin.ConnectorTable{Table: f.Table, Topic: f.Topic})
+		t.Lag = new(f.lag())
+		s.mu.tables = append(s.mu.tables, t)
+	}
+}
+
+// report updates the status of a feed's table.
 func (s *session) report(f *feed, o outcome) {
 	s.mu.Lock()
 	t := &s.mu.tables[f.index]
@@ -380,12 +426,18 @@ func (s *session) report(f *feed, o outcome) {
 	t.Rows += o.rows
 	t.DeadLetters += o.deadLetters
 	t.Lag = new(f.lag())
-	tables := slices.Clone(s.mu.tables)
 	s.mu.Unlock()
 	if isNewProblem {
 		s.runner.Log.Warn("a table waits", "table", f.Table, "cause", f.problem)
 	}
+}
+
+func (s *session) publishStatus() {
+	s.mu.Lock()
+	tables := slices.Clone(s.mu.tables)
+	s.mu.Unlock()
 	s.runner.Report(func(status *admin.ConnectorStatus) {
+		status.Inspected = time.Now()
 		status.State = admin.ConnectorRunning
 		status.Tables = tables
 	})

@@ -12,11 +12,13 @@ import (
 
 // table is the definition of a table that the sink writes.
 type table struct {
-	oid     uint32
-	name    string // qualified and quoted
-	columns []column
-	byName  map[string]int // indexes of columns, also by their names in Avro
-	key     []int          // indexes of the columns of the primary key, or of what keyIndex puts in its place
+	oid       uint32
+	name      string // qualified and quoted
+	version   string // the transaction that last wrote its row in pg_class
+	isCreated bool   // by a sink, which keeps its columns like those of the source
+	columns   []column
+	byName    map[string]int // indexes of columns, also by their names in Avro
+	key       []int          // indexes of the columns of the primary key, or of what keyIndex puts in its place
 }
 
 // column is a row of columnsQuery.
@@ -49,10 +51,11 @@ type column struct {
 	KeyEquals   string // the equality operator of the primary key's index, or empty for other columns
 }
 
-// tableQuery returns the OID and the quoted name of $1, if it is an ordinary (r) or partitioned (p)
-// table.
+// tableQuery returns the first members of table for $1, if it is an ordinary (r) or partitioned (p)
+// table. $2 is createdComment.
 const tableQuery = `
-SELECT c.oid, format('%I.%I', nspname, relname)
+SELECT c.oid, format('%I.%I', nspname, relname), c.xmin::text,
+  EXISTS (SELECT FROM pg_description WHERE objoid = c.oid AND description = $2)
 FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
 WHERE c.oid = to_regclass($1) AND relkind IN ('r', 'p')`
 
@@ -107,7 +110,7 @@ ORDER BY attnum`
 // describeTable returns nil if name is not that of a table.
 func describeTable(ctx context.Context, conn *pgx.Conn, name string) (*table, error) {
 	t := &table{byName: map[string]int{}}
-	err := conn.QueryRow(ctx, tableQuery, name).Scan(&t.oid, &t.name)
+	err := conn.QueryRow(ctx, tableQuery, name, createdComment).Scan(&t.oid, &t.name, &t.version, &t.isCreated)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return nil, nil
 	}

@@ -89,6 +89,9 @@ func (d *decoder) unitOf(topic string, object document, c *column) timeUnit {
 // checkTimeUnits reports the entries of units that name no column. A mistyped entry would leave its
 // column to a more general one, and nothing reveals a time of day or an interval in a wrong unit.
 func checkTimeUnits(units map[string]time.Duration, feeds []*feed) (findings postgres.Findings) {
+	if len(feeds) == 0 { // the patterns match nothing yet
+		return nil
+	}
 	unused := maps.Clone(units)
 	for _, f := range feeds {
 		if f.table == nil { // the missing table is a finding already

@@ -364,7 +364,10 @@ func (w *writer) reject(ctx context.Context, c change, failure error) error {
 			"topic", r.Topic, "partition", r.Partition, "offset", r.Offset, "column", bad.nullColumn)
 		return nil
 	}
-	alteration := w.decoder.alteration(c, bad)
+	alteration, err := w.alteration(ctx, c, bad)
+	if err != nil {
+		return err
+	}
 	willAlter := w.options.AlterTables && alteration != ""
 	affectsAllRows := c.isWholeRow && len(c.unknown) > 0
 	// A copied row can collide with an outdated one, whose tombstone follows. The table would lack both.
@@ -388,7 +391,7 @@ func (w *writer) reject(ctx context.Context, c change, failure error) error {
 		" (sink, topic, partition, record_offset, key, value, headers, error) VALUES ($1, $2, $3, $4, $5, $6, $7, $8)"
 	problem := strings.ToValidUTF8(strings.ReplaceAll(bad.problem, "\x00", ""), "?")
 	headers := recordjson.Headers(r.Headers)
-	_, err := w.conn.Exec(ctx, insert, w.runner.Name, r.Topic, r.Partition, r.Offset, r.Key, r.Value, headers, problem)
+	_, err = w.conn.Exec(ctx, insert, w.runner.Name, r.Topic, r.Partition, r.Offset, r.Key, r.Value, headers, problem)
 	w.deadLetters++
 	return err
 }

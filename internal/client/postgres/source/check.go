@@ -23,9 +23,10 @@ type inspection struct {
 	db    *pgx.Conn
 	kafka *cluster
 
-	server server
-	stored *state
-	tables []*table // those of Source.Tables, with the requested resyncs applied
+	server       server
+	stored       *state
+	tables       []*table // those of Source.Tables, with the requested resyncs applied
+	tablesByName map[TableName]*table
 	// isStartingOver says that a resync of all tables needs a new slot.
 	isStartingOver bool
 	findings       postgres.Findings // those that do not concern a single table
@@ -58,7 +59,7 @@ func (s *Source) Check(ctx context.Context) (postgres.Findings, error) {
 func (in *inspection) allFindings() postgres.Findings {
 	all := slices.Clone(in.findings)
 	for _, t := range in.tables {
-		for _, f := range slices.Concat(t.findings, in.olderRecordsWarning(t)) {
+		for _, f := range slices.Concat(in.findingsOf(t), in.checkOldRows(t)) {
 			if !slices.Contains(all, f) { // tables share the problems of the publication
 				all = append(all, f)
 			}
@@ -132,7 +133,9 @@ func (in *inspection) inspect(ctx context.Context) error {
 	if err := in.checkContinuity(ctx, slot); err != nil {
 		return err
 	}
-	in.selectTables()
+	if err := in.selectTables(ctx); err != nil {
+		return err
+	}
 	in.checkFreeSlots(slot)
 	if err := in.checkTables(ctx); err != nil {
 		return err
@@ -148,33 +151,6 @@ func (in *inspection) inspect(ctx context.Context) error {
 // needsSlot reports whether the source must create a slot. No table is streaming then.
 func (in *inspection) needsSlot() bool {
 	return in.isStartingOver || in.stored.position == nil || in.stored.position.LSN == 0
-}
-
-func (in *inspection) selectTables() {
-	for _, name := range in.Tables {
-		t := in.stored.tables[name.String()]
-		if t == nil {
-			t = &table{Name: name, Phase: phaseCopying}
-		}
-		t.topic = in.topicOf(name)
-		switch {
-		case in.needsSlot():
-			t.Phase = phaseCopying
-			t.hasUnsavedState = true
-		case in.stored.hasResync(name) && !t.needsCopy():
-			t.Phase = phaseResyncing
-			t.hasUnsavedState = true
-		}
-		if t.Phase == phaseStreaming && t.Encoding != in.Encoding {
-			in.addProblem("restore --format and --envelope, or, "+in.resyncHint(name),
-				"the topic %s has the encoding %s, not %s", t.topic, t.Encoding, in.Encoding)
-		}
-		if slices.ContainsFunc(in.tables, func(other *table) bool { return other.topic == t.topic }) {
-			in.addProblem("list each table once, and use another source for a table with a similar name",
-				"two tables would share the topic %s", t.topic)
-		}
-		in.tables = append(in.tables, t)
-	}
 }
 
 func (in *inspection) tablesWhere(isWanted func(*table) bool) []*table {
@@ -219,16 +195,9 @@ func (in *inspection) checkServer(ctx context.Context) error {
 }
 
 func (in *inspection) checkFreeSlots(slot *slotInfo) {
-	needed := min(len(in.tablesWhere((*table).needsCopy)), 1) // one temporary slot for copying tables
-	if slot == nil {
-		needed++
-	}
-	if free := in.server.freeSlots; free < needed {
-		in.findings = append(in.findings, postgres.Finding{
-			Problem:   fmt.Sprintf("%d replication slots are free, and the source needs %d more", free, needed),
-			Remedy:    "drop unused slots, or raise max_replication_slots and restart PostgreSQL",
-			IsWarning: !in.needsSlot(), // only the copies wait then
-		})
+	if slot == nil && in.server.freeSlots < 1 {
+		in.addProblem("drop unused slots, or raise max_replication_slots and restart PostgreSQL",
+			"no replication slot is free")
 	}
 }
 
@@ -248,11 +217,22 @@ func (in *inspection) checkTables(ctx context.Context) error {
 			return err
 		}
 		t.findings = in.checkTable(t, t.current, p)
-		if t.current != nil {
+		if t.current != nil && in.isListed(t.Name) {
 			in.checkExcluded(t)
 		}
+		in.keepFirstChanges(t)
 	}
+	in.checkPatterns()
 	return nil
+}
+
+// keepFirstChanges has the changes of a matched table that appears later written from its publication
+// on, because a copy cannot bring back deleted events.
+func (in *inspection) keepFirstChanges(t *table) {
+	isNew := !in.isListed(t.Name) && t.TopicID == "" && t.Phase == phaseCopying
+	if isNew && !in.needsSlot() && t.isUsable() {
+		t.awaitCopy()
+	}
 }
 
 // checkExcluded rejects a flag that would leave the changes of a table without a key.
@@ -266,22 +246,47 @@ func (in *inspection) checkExcluded(t *table) {
 
 func (in *inspection) checkTopics(ctx context.Context) error {
 	if in.stored.topic != nil {
-		in.findings = append(in.findings, in.stored.topic.checkConfigs()...)
+		in.findings = append(in.findings, in.stored.topic.requireConfigs(baseConfigs())...)
 	}
 	topics, err := in.kafka.describe(ctx, topicsOf(in.tables)...)
 	if err != nil {
 		return err
 	}
 	for _, t := range in.tables {
-		topic := topics[t.topic]
-		if topic == nil {
-			continue
+		if topic := topics[t.topic]; topic != nil && t.TopicID != "" {
+			in.findings = append(in.findings, topic.checkConfigs()...)
 		}
-		in.findings = append(in.findings, topic.checkConfigs()...)
-		mayBeReplaced := t.TopicID != "" || in.stored.hasResync(t.Name)
-		if !mayBeReplaced && !topic.isEmpty() {
-			in.addProblem("delete the topic, or, "+in.resyncHint(t.Name),
-				"the topic %s has records of which the source knows nothing", t.topic)
+	}
+	return in.checkNewTopics(ctx)
+}
+
+// checkNewTopics finds out which tables cannot begin to use their topics. A consumer that starts
+// early can have the brokers create one with their defaults.
+func (in *inspection) checkNewTopics(ctx context.Context) error {
+	tables := in.tablesWhere(func(t *table) bool { return t.TopicID == "" })
+	topics, err := in.kafka.describe(ctx, topicsOf(tables)...)
+	if err != nil {
+		return err
+	}
+	owners := map[string]*table{}
+	for _, t := range in.tables {
+		if t.TopicID != "" || owners[t.topic] == nil {
+			owners[t.topic] = t
+		}
+	}
+	for _, t := range tables {
+		t.topicFindings = nil
+		_, isResyncRequested := in.stored.resyncOf(t.Name)
+		switch topic := topics[t.topic]; {
+		case owners[t.topic] != t:
+			t.topicFindings = postgres.Findings{problem("follow one of them with another source",
+				"the tables %s and %s would share the topic %s", owners[t.topic].Name, t.Name, t.topic)}
+		case topic == nil:
+		case topic.isEmpty() || isResyncRequested || t.SkipsCopy:
+			t.topicFindings = topic.checkConfigs()
+		default:
+			t.topicFindings = append(topic.checkConfigs(), problem("delete the topic, or, "+in.resyncHint(t.Name),
+				"the topic %s has records of which the source knows nothing", t.topic))
 		}
 	}
 	return nil

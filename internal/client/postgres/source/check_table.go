@@ -3,6 +3,7 @@ package source
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 
@@ -22,7 +23,7 @@ func fixable(sql, format string, args ...any) postgres.Finding {
 }
 
 func (s *Source) olderRecordsWarning(t *table) postgres.Findings {
-	if t.Warning == "" || t.needsCopy() || t.current == nil {
+	if t.Warning == "" || t.awaitsCopy() || t.current == nil {
 		return nil
 	}
 	return postgres.Findings{
@@ -45,10 +46,7 @@ func (in *inspection) checkTable(t *table, d *definition, p publication) postgre
 	case d.IsPartition:
 		return postgres.Findings{problem("list the partitioned table instead", "the table %s is a partition", t.Name)}
 	}
-	findings := d.checkKey()
-	for _, part := range d.Parts {
-		findings = append(findings, d.checkPart(part)...)
-	}
+	findings := d.checkSuitable()
 	// PostgreSQL rejects the updates of a published table that has no replica identity.
 	canBePublished := !slices.ContainsFunc(findings, func(f postgres.Finding) bool { return f.SQL == "" })
 	if canBePublished {
@@ -57,7 +55,7 @@ func (in *inspection) checkTable(t *table, d *definition, p publication) postgre
 	if t.needsCopy() {
 		findings = append(findings, in.checkReadable(d)...)
 	}
-	for _, name := range in.Excluded[t.Name] {
+	for _, name := range in.ExcludedColumns[t.Name] {
 		if d.columnNamed(name).Number == 0 && !slices.Contains(t.EverExcluded, name) {
 			// A misspelled name must not reveal a column in the first copy. Later, it may precede a migration.
 			unknown := problem("check --exclude-columns", "the table %s has no column %s", t.Name, name)
@@ -69,12 +67,50 @@ func (in *inspection) checkTable(t *table, d *definition, p publication) postgre
 		findings = append(findings, warning("for a topic of the new name, list that in --tables",
 			"the table %s was renamed to %s, and keeps its topic", t.Name, d.Name))
 	}
-	isUnlisted := func(child TableName) bool { return !slices.Contains(in.Tables, child) }
+	isUnlisted := func(child TableName) bool { return !in.isSelected(child) }
 	if i := slices.IndexFunc(d.Children, isUnlisted); i >= 0 {
 		findings = append(findings, warning("list those tables too",
 			"the topic of %s lacks the rows of the tables that inherit from it, such as %s", t.Name, d.Children[i]))
 	}
 	return findings
+}
+
+// checkSuitable says why PostgreSQL cannot send the table's changes with a key.
+func (d *definition) checkSuitable() postgres.Findings {
+	findings := d.checkKey()
+	for _, part := range d.Parts {
+		findings = append(findings, d.checkPart(part)...)
+	}
+	return findings
+}
+
+// checkOldRows warns if Debezium's envelope would lack the old row of an update. Flink's debezium-json
+// fails on such a record. Other readers do not care, so the status does not repeat it.
+func (in *inspection) checkOldRows(t *table) postgres.Findings {
+	d := t.current
+	if in.Encoding != Debezium || d == nil || d.Key == nil {
+		return nil
+	}
+	var statements []string
+	for _, p := range d.Parts {
+		if p.Identity != identityFull {
+			statements = append(statements, fmt.Sprintf("ALTER TABLE %s REPLICA IDENTITY FULL;", p.Name))
+		}
+	}
+	if statements == nil {
+		return nil
+	}
+	found := warning("readers such as Flink need it, but updates then write more WAL",
+		`the updates of %s have no "before" without REPLICA IDENTITY FULL`, t.Name)
+	// Otherwise the statements would make PostgreSQL reject updates, or take away the key.
+	if d.allowsFullIdentity() && d.part(d.OID).Identity != identityIndex {
+		found.SQL = strings.Join(statements, " ")
+	}
+	return postgres.Findings{found}
+}
+
+func (d *definition) allowsFullIdentity() bool {
+	return !d.hasGenerated(generatedVirtual) && !d.Membership.HasColumnList
 }
 
 func (d *definition) checkKey() postgres.Findings {
@@ -111,7 +147,7 @@ func (d *definition) checkPart(p part) (findings postgres.Findings) {
 	case d.Key == nil: // checkKey has reported it
 	case p.Identity == identityNothing:
 		findings = append(findings, fixable(useKey, "%s has no replica identity", p.Name))
-	case p.Identity == identityFull && (d.hasGenerated(generatedVirtual) || d.Membership.HasColumnList):
+	case p.Identity == identityFull && !d.allowsFullIdentity():
 		findings = append(findings, fixable(useKey, "%s has REPLICA IDENTITY FULL and a virtual column or a "+
 			"column list, so PostgreSQL rejects its updates while it is published", p.Name))
 	}

@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -24,16 +25,24 @@ import (
 // requestTimeout limits each step that should be short, so that a silent peer ends the session.
 const requestTimeout = 30 * time.Second
 
-// requiredConfigs returns the configs that all topics of a source must have. They are compacted,
-// because retention would delete live rows. They flush every record, because PostgreSQL cannot send
-// a change again once the source has confirmed it.
-func requiredConfigs() map[string]*string {
+// baseConfigs returns the configs of all new topics of a source. They are compacted, because retention
+// would delete live rows. They flush every record, because PostgreSQL cannot send a change again once
+// the source has confirmed it.
+func baseConfigs() map[string]*string {
 	return map[string]*string{"cleanup.policy": new("compact"), "flush.messages": new("1")}
+}
+
+// tableConfigs returns the configs of the new topic of a table.
+func tableConfigs() map[string]*string {
+	configs := baseConfigs()
+	configs["min.compaction.lag.ms"] = new("604800000") // a consumer has seven days to read each change
+	configs["max.message.bytes"] = new("8388608")       // a row above the limit holds back all tables
+	return configs
 }
 
 var notInTopicName = regexp.MustCompile(`[^A-Za-z0-9._-]`)
 
-// topicOf can give two tables the same topic. selectTables rejects that.
+// topicOf can give two tables the same topic. checkNewTopics rejects that.
 func (s *Source) topicOf(table TableName) string {
 	return s.Runner.Name + "." + notInTopicName.ReplaceAllString(table.String(), "_")
 }
@@ -54,6 +63,7 @@ type topicInfo struct {
 	id           string
 	starts, ends []int64 // the log start offsets and high watermarks, by partition
 	configs      map[string]string
+	hasOwnPolicy bool // cleanup.policy is not the brokers' default
 }
 
 func (t *topicInfo) offsets(partition int) admin.OffsetRange {
@@ -68,21 +78,39 @@ func (t *topicInfo) batchBytesMax() int32 {
 	return int32(min(max(limit, least), most))
 }
 
-func (t *topicInfo) checkConfigs() (findings postgres.Findings) {
-	required := requiredConfigs()
-	for _, key := range slices.Sorted(maps.Keys(required)) {
-		if want := *required[key]; t.configs[key] != want {
-			findings = append(findings, postgres.Finding{
-				Problem: fmt.Sprintf("the topic %s has %s=%s, which can lose records", t.name, key, t.configs[key]),
-				Remedy:  fmt.Sprintf("run: moldau topic alter %s -c %s=%s", t.name, key, want),
-			})
-		}
+// hasRetention reports whether old records are deleted, which a user may choose for a table of events.
+func (t *topicInfo) hasRetention() bool { return t.configs["cleanup.policy"] != "compact" }
+
+// checkConfigs checks the topic of a table.
+func (t *topicInfo) checkConfigs() postgres.Findings {
+	if t.hasRetention() && !t.hasOwnPolicy {
+		return t.requireConfigs(tableConfigs())
 	}
-	return findings
+	required := baseConfigs()
+	delete(required, "cleanup.policy")
+	return t.requireConfigs(required)
 }
 
-// describe returns those of the topics that exist. There must be a name, or Kafka lists all topics.
+func (t *topicInfo) requireConfigs(required map[string]*string) postgres.Findings {
+	var actual, wanted []string
+	for _, key := range slices.Sorted(maps.Keys(required)) {
+		if want := *required[key]; t.configs[key] != want {
+			actual = append(actual, key+"="+t.configs[key])
+			wanted = append(wanted, key+"="+want)
+		}
+	}
+	if wanted == nil {
+		return nil
+	}
+	return postgres.Findings{problem("run: moldau topic alter "+t.name+" -c "+strings.Join(wanted, " -c "),
+		"the topic %s has %s, which can lose records", t.name, strings.Join(actual, ", "))}
+}
+
+// describe returns those of the topics that exist.
 func (c *cluster) describe(ctx context.Context, names ...string) (map[string]*topicInfo, error) {
+	if len(names) == 0 { // Kafka would list all topics
+		return nil, nil
+	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	topics, err := c.lookUp(ctx, names)
@@ -95,6 +123,9 @@ func (c *cluster) describe(ctx context.Context, names ...string) (map[string]*to
 		err = cmp.Or(err, resource.Err)
 		for _, config := range resource.Configs {
 			topics[resource.Name].configs[config.Key] = config.MaybeValue()
+			if config.Key == "cleanup.policy" {
+				topics[resource.Name].hasOwnPolicy = config.Source == kmsg.ConfigSourceDynamicTopicConfig
+			}
 		}
 	}
 	if err != nil {
@@ -156,9 +187,9 @@ func (c *cluster) lookUp(ctx context.Context, names []string) (map[string]*topic
 
 // ensurePositionTopic creates or describes the topic in which the source stores its state.
 func (c *cluster) ensurePositionTopic(ctx context.Context, source string) (*topicInfo, error) {
-	configs := requiredConfigs()
+	configs := baseConfigs()
 	configs["segment.ms"] = new("600000") // 10 minutes; early compaction keeps the read at startup short
-	return c.ensure(ctx, positionTopic(source), 1 /* partitions */, configs)
+	return c.ensure(ctx, postgres.PositionTopic(source), 1 /* partitions */, configs)
 }
 
 // ensure creates a topic unless it exists, and describes it.

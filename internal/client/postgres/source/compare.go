@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+
+	"github.com/moldau/moldau/internal/client/postgres"
 )
 
 // compareCatalog compares the definition of each table with the stored one, to find the statements
@@ -15,22 +17,81 @@ import (
 //   - If only the values of old rows may have changed, the table gets a warning.
 //   - If PostgreSQL cannot send its changes, it waits with a problem, and is copied when that is fixed.
 func (s *session) compareCatalog(ctx context.Context) error {
+	// The version is read first, so that it differs next time if a migration comes in between.
+	version, err := s.readCatalogVersion(ctx)
+	if err != nil {
+		return err
+	}
+	isUnchanged := version == s.catalogVersion
+	s.catalogVersion = version
+	return s.compareTables(ctx, func(t *table) bool {
+		if t.current == nil {
+			return s.isListed(t.Name)
+		}
+		// The version covers neither the role's rights nor composite types.
+		isComposite := func(c column) bool { return c.FieldLayout != "" }
+		return !isUnchanged || t.needsCopy() || slices.ContainsFunc(t.current.Columns, isComposite)
+	})
+}
+
+// readCatalogVersion returns a checksum of the transactions that have written the catalog entries of
+// the tables. It costs a small part of reading their definitions.
+func (s *session) readCatalogVersion(ctx context.Context) (version string, err error) {
+	const query = `SELECT sum(hashtextextended(xmin::text, 0))::text FROM (
+		SELECT xmin FROM pg_class WHERE oid = ANY ($1)
+		UNION ALL SELECT xmin FROM pg_attribute WHERE attrelid = ANY ($1) AND attnum > 0
+		UNION ALL SELECT xmin FROM pg_index WHERE indrelid = ANY ($1)
+		UNION ALL SELECT xmin FROM pg_inherits WHERE inhparent = ANY ($1)
+		UNION ALL SELECT xmin FROM pg_depend WHERE refclassid = 'pg_publication'::regclass
+		UNION ALL SELECT xmin FROM pg_publication
+		UNION ALL SELECT xmin FROM pg_namespace
+		UNION ALL SELECT xmin FROM pg_enum) entries`
+	var oids []uint32
+	for _, t := range s.tables {
+		if t.current != nil {
+			oids = append(oids, t.current.partOIDs()...)
+		}
+	}
+	if err := s.db.QueryRow(ctx, query, oids).Scan(&version); err != nil {
+		return "", fmt.Errorf("read the version of the catalog: %w", err)
+	}
+	return version, nil
+}
+
+// compareTables compares the new tables, and those that may have changed.
+func (s *session) compareTables(ctx context.Context, mayHaveChanged func(*table) bool) error {
 	p, err := s.readPublication(ctx)
 	if err != nil {
 		return err
 	}
+	found, err := s.discoverTables(ctx)
+	if err != nil {
+		return err
+	}
+	reported := map[*table]postgres.Findings{}
 	for _, t := range s.tables {
-		if t.current, err = s.readDefinition(ctx, s.db, t); err != nil {
+		reported[t] = s.findingsOf(t)
+	}
+	if err := s.checkNewTopics(ctx); err != nil {
+		return err
+	}
+	for _, t := range s.tablesWhere(func(t *table) bool { return mayHaveChanged(t) || slices.Contains(found, t) }) {
+		current, err := s.readDefinition(ctx, s.db, t)
+		if err != nil {
 			return err
+		}
+		if !reflect.DeepEqual(current, t.current) {
+			t.current = current
+			t.copyAfter = 0
 		}
 		if err := s.compareTable(ctx, t, p); err != nil {
 			return err
 		}
-		findings := s.checkTable(t, t.current, p)
-		if !reflect.DeepEqual(findings, t.findings) {
-			s.logFindings(findings)
-		}
-		t.findings = findings
+		t.findings = s.checkTable(t, t.current, p)
+		s.keepFirstChanges(t)
+		known := slices.Concat(reported[t], s.olderRecordsWarning(t)) // warn has logged that
+		isKnown := func(f postgres.Finding) bool { return slices.Contains(known, f) }
+		s.logFindings(slices.DeleteFunc(s.findingsOf(t), isKnown))
 	}
 	return nil
 }
@@ -38,18 +99,18 @@ func (s *session) compareCatalog(ctx context.Context) error {
 func (s *session) compareTable(ctx context.Context, t *table, p publication) error {
 	known, next := &t.Definition, t.current
 	switch {
-	case next == nil && t.Phase == phaseCopying:
-		// It has no rows yet, so its topic gets all changes from when it is published.
-		t.Phase = phaseResyncing
-		t.hasUnsavedState = true
-	case next == nil || t.Phase != phaseStreaming: // there is nothing to compare
+	case next == nil && (t.Phase != phaseResyncing || t.Copy != nil || t.SkipsCopy):
+		// When it appears, its topic gets all changes from when it is published, and a copy.
+		t.SkipsCopy = false
+		t.awaitCopy()
+	case t.awaitsCopy(): // there is nothing to compare
 	case next.OID != known.OID:
 		s.requestCopy(t, "it was replaced by another table of the same name")
-	case next.Membership != known.Membership:
+	case !known.Membership.isSame(next.Membership):
 		s.requestCopy(t, "the publication was altered")
 	case s.checkTable(t, next, p).Err() != nil:
 		s.requestCopy(t, "some of its changes cannot be followed")
-	case !reflect.DeepEqual(known, next):
+	case !reflect.DeepEqual(known, next) || t.Layout.Topic == "":
 		return s.adoptDefinition(ctx, t, next)
 	}
 	return nil
@@ -66,7 +127,10 @@ func (s *session) adoptDefinition(ctx context.Context, t *table, next *definitio
 	if known.mayHaveOtherKeys(next) {
 		s.requestCopy(t, "the values of its key may have changed")
 	}
-	if t.needsCopy() {
+	if cause := cmp.Or(known.columnDifference(next), known.orderDifference(next)); cause != "" && t.Copy != nil {
+		s.requestCopy(t, cause) // a copy must end equal to the table
+	}
+	if t.awaitsCopy() {
 		return nil // the changes that are still to be read need the old key
 	}
 	attached, err := s.attachedRows(ctx, known, next)
@@ -76,18 +140,39 @@ func (s *session) adoptDefinition(ctx context.Context, t *table, next *definitio
 	if cause := cmp.Or(known.columnDifference(next), known.partitionDifference(next), attached); cause != "" {
 		s.warn(t, cause)
 	}
-	t.setDefinition(next)
-	return nil
+	return s.setDefinition(ctx, t, next)
 }
 
-func (t *table) setDefinition(d *definition) {
+func (s *session) setDefinition(ctx context.Context, t *table, d *definition) error {
+	fields, err := s.fieldsOf(ctx, d.writtenColumns())
+	if err != nil {
+		return err
+	}
 	t.Definition = *d
+	t.Layout.Topic = t.topic
+	t.Layout.Key = namesOf(d.keyColumns())
+	t.Layout.Columns = nil
+	for _, f := range fields {
+		column := postgres.LayoutColumn{Name: f.name, Type: f.typeName, BuiltInType: f.builtInTypeName}
+		t.Layout.Columns = append(t.Layout.Columns, column)
+	}
 	for _, c := range d.Columns {
 		if c.ExcludedAs != "" && !slices.Contains(t.EverExcluded, c.Name) {
 			t.EverExcluded = append(t.EverExcluded, c.Name)
 		}
 	}
 	t.hasUnsavedState = true
+	return nil
+}
+
+// orderDifference says why the rows may be in another order under next, or returns "".
+func (d *definition) orderDifference(next *definition) string {
+	for _, c := range d.keyColumns() {
+		if next.column(c.Number).Collation != c.Collation {
+			return fmt.Sprintf("the column %s has another collation", c.Name)
+		}
+	}
+	return ""
 }
 
 // mayHaveOtherKeys reports whether a statement may have changed the values of a key column. A wider

@@ -4,76 +4,208 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
+	"slices"
 	"time"
 
 	"github.com/jackc/pglogrepl"
+
 	"github.com/jackc/pgx/v5"
 
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/client/postgres"
 )
 
-const (
-	// copyCommitInterval is also how often the progress of a copy is updated.
-	copyCommitInterval = time.Second
-	copyLogInterval    = 5 * time.Second
-)
+// A table is copied in ranges of its key, while its changes keep streaming. The method is that of DBLog
+// (Andreakis and Papapanagiotou, 2020), with WAL positions in the place of its table of watermarks:
+//
+//  1. The table is published. The copy begins when the stream has reached the end of the WAL of that
+//     moment. From then on, the stream writes the table's changes and remembers their keys.
+//  2. A reader waits for the transactions that are writing to the table. Its queries therefore see
+//     each change that was not published, or whose key is not remembered.
+//  3. The reader reads a range, and then the end of the WAL.
+//  4. When the stream has reached that position, it has written each change that the range has seen.
+//     It then writes the rows whose keys it does not remember, and commits the range's last key.
+//  5. If the topic had records before, a reader finds the keys that have had none since step 1, and the
+//     stream deletes them.
+//
+// So each copied row is current at its place in the stream. Whenever the keys are forgotten, as at a
+// restart, the copy continues with step 2.
 
-// errAltered means that a migration has made a snapshot useless for a table.
-var errAltered = errors.New("the table was altered after the snapshot was requested")
+// changedKeyBytesMax limits the memory of the remembered keys of all tables.
+const changedKeyBytesMax = 32 << 20
 
-// copyTables writes the rows of a snapshot's tables to their topics. If one table cannot be copied,
-// the stream and the other tables go on.
-func (s *stream) copyTables(ctx context.Context, snap *snapshot) error {
-	db, err := s.Runner.Database.Connect(ctx)
-	if err != nil {
+// A tableCopy is the progress of a copy that has begun. The exported fields are stored.
+type tableCopy struct {
+	Starts  []int64  `json:"starts"`            // the end offsets of the topic when the copy began
+	LastKey []string `json:"lastKey,omitempty"` // of the last row that was read, in PostgreSQL's text form
+	Rows    int64    `json:"rows"`              // read so far
+	// IsRead says that only the tombstones remain.
+	IsRead bool `json:"isRead,omitempty"`
+
+	changedKeys  keySet // as in the records
+	rowsEstimate int64  // of the whole table
+	timeLeft     time.Duration
+	tombstones   int64
+}
+
+func (c *tableCopy) hasOlderRecords() bool { return slices.Max(c.Starts) > 0 }
+
+// prepareCopies publishes the tables that await a copy, and notes where in the stream it can begin.
+func (s *stream) prepareCopies(ctx context.Context) error {
+	tables := s.tablesWhere(func(t *table) bool { return t.isReadyToCopy() && t.awaitsCopy() && t.copyAfter == 0 })
+	var published []*table
+	for _, t := range tables {
+		switch err := s.publish(ctx, t); {
+		case postgres.SQLState(err) != "":
+			s.postponeCopy(t, err)
+		case errors.Is(err, errAltered):
+			s.isComparisonDue = true
+		case err != nil:
+			return err
+		default:
+			published = append(published, t)
+		}
+	}
+	if len(published) == 0 {
+		return nil
+	}
+	end, err := readEndOfWAL(ctx, s.db)
+	for _, t := range published {
+		t.copyAfter = end
+	}
+	return err
+}
+
+// readEndOfWAL returns a position that follows the commit of each visible transaction, and that the
+// stream will soon reach. The server sends only flushed WAL. If some is not, the query takes a
+// transaction ID, whose commit has it flushed.
+func readEndOfWAL(ctx context.Context, db *pgx.Conn) (end pglogrepl.LSN, err error) {
+	const query = `SELECT lsn::text, CASE WHEN lsn > pg_current_wal_flush_lsn() THEN pg_current_xact_id() END
+		FROM pg_current_wal_insert_lsn() lsn`
+	if err := db.QueryRow(ctx, query).Scan(&end, nil); err != nil {
+		return 0, fmt.Errorf("read the end of the WAL: %w", err)
+	}
+	return end, nil
+}
+
+// hasReached reports whether all transactions that commit before lsn are written.
+func (s *stream) hasReached(lsn pglogrepl.LSN) bool {
+	if s.progress.received < lsn {
+		s.replication.requestProgress()
+	}
+	return s.progress.received >= lsn
+}
+
+// beginCopies begins the prepared copies whose position the stream has reached.
+func (s *stream) beginCopies(ctx context.Context) error {
+	tables := s.tablesWhere(func(t *table) bool { return t.copyAfter != 0 && s.hasReached(t.copyAfter) })
+	if len(tables) == 0 {
+		return nil
+	}
+	if err := s.commitAndConfirm(ctx); err != nil { // all earlier records must precede the starts
 		return err
 	}
-	defer postgres.Close(db)
-	const begin = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET TRANSACTION SNAPSHOT '%s'; SAVEPOINT unlocked"
-	if _, err := db.Exec(ctx, fmt.Sprintf(begin, snap.name)); err != nil {
-		return fmt.Errorf("import the snapshot: %w", err)
+	for _, t := range tables {
+		t.copyAfter = 0
+		if !t.isUsable() {
+			continue
+		}
+		switch err := s.beginCopy(ctx, t); {
+		case errors.Is(err, errSchemaRejected):
+			s.postponeCopy(t, err)
+		case err != nil:
+			return fmt.Errorf("begin to copy %s: %w", t.Name, err)
+		}
 	}
-	s.releaseSnapshot()
-	s.isComparisonDue = true // for the tables that must be copied from another snapshot
 	for _, r := range s.relations {
 		r.target = nil // it depends on the definition and the phase of its table
 	}
-	for _, t := range snap.tables {
-		switch err := s.copyTable(ctx, db, t, snap.lsn); {
-		case errors.Is(err, errAltered):
-			s.Runner.Log.Info("repeating the copy", "table", t.Name.String(), "cause", err.Error())
-		case errors.Is(err, errRowTooLarge):
-			s.postponeCopies([]*table{t}, err)
-			return nil // only closing the connection ends the query
-		case errors.Is(err, errSchemaRejected):
-			s.postponeCopies([]*table{t}, err)
-		case err != nil:
-			return fmt.Errorf("copy %s: %w", t.Name, err)
-		}
-		// Holding this table's lock while waiting for the next one could deadlock with a migration.
-		if _, err := db.Exec(ctx, "ROLLBACK TO unlocked"); err != nil {
-			return fmt.Errorf("unlock %s: %w", t.Name, err)
-		}
-	}
+	s.stopReadingRows() // a smaller table may be next
 	return nil
 }
 
-// postponeCopies reports why tables cannot be copied now.
-func (s *session) postponeCopies(tables []*table, err error) {
-	delay := s.VerifyInterval
-	if errors.Is(err, errRowTooLarge) {
-		// Each attempt repeats the rows before the large one. A higher limit starts a new session at once.
-		delay = time.Hour
+func (s *stream) beginCopy(ctx context.Context, t *table) error {
+	d := t.current
+	e, err := s.newEncoder(ctx, t, d.writtenColumns(), namesOf(d.keyColumns()))
+	if err != nil {
+		return err
 	}
-	for _, t := range tables {
-		if t.copyError == nil || t.copyError.Error() != err.Error() {
-			s.Runner.Log.Error("cannot copy the table yet", "table", t.Name.String(), "cause", describeError(err))
+	topic, err := s.describeOwnTopic(ctx, t)
+	if err != nil {
+		return err
+	}
+	if !t.wasFollowed() {
+		t.Phase = phaseCopying
+	}
+	t.Encoding = s.Encoding
+	t.KeyForm, t.KeySchemaID = e.keyForm, e.keySchemaID
+	t.Warning = ""
+	t.copyError = nil
+	if t.SkipsCopy {
+		t.SkipsCopy = false
+		t.Phase = phaseStreaming
+		s.warn(t, "its copy was skipped with --no-copy")
+	} else {
+		t.Copy = &tableCopy{Starts: slices.Clone(topic.ends[:len(t.output.ends)])}
+		t.Layout.CopyStarts, t.Layout.TopicID = t.Copy.Starts, t.TopicID
+	}
+	return s.setDefinition(ctx, t, d)
+}
+
+// finishCopy commits the end of a copy.
+func (s *stream) finishCopy(ctx context.Context, t *table) error {
+	done := t.Copy
+	t.Copy = nil
+	t.Phase = phaseStreaming
+	t.HasOldKeyForms = false
+	t.copyError = nil
+	t.hasUnsavedState = true
+	if err := s.commitAndConfirm(ctx); err != nil {
+		return err
+	}
+	s.Runner.Log.Info("copied the table", "table", t.Name.String(), "rows", done.Rows, "tombstones", done.tombstones)
+	return nil
+}
+
+// rememberKey keeps the copy of a table from writing a row that the stream has written or deleted.
+func (s *stream) rememberKey(to *target, r row) {
+	c := to.table.Copy
+	if c == nil || c.IsRead {
+		return
+	}
+	s.key = to.encoder.appendKey(s.key[:0], r)
+	if _, isKnown := c.changedKeys[string(s.key)]; isKnown {
+		return
+	}
+	if c.changedKeys == nil {
+		c.changedKeys = keySet{}
+	}
+	c.changedKeys[string(s.key)] = struct{}{}
+	s.changedKeyBytes += len(s.key) + mapEntryBytes
+	if s.changedKeyBytes > changedKeyBytesMax {
+		s.forgetKeys()
+	}
+}
+
+// forgetKeys frees the remembered keys. Their rows may then be copied after their change, which is
+// needless but right.
+func (s *stream) forgetKeys() {
+	s.stopReadingRows()
+	s.changedKeyBytes = 0
+	for _, t := range s.tables {
+		if t.Copy != nil {
+			t.Copy.changedKeys = nil
 		}
-		t.copyError = err
-		t.copyNotBefore = time.Now().Add(delay)
 	}
+}
+
+// postponeCopy reports why a table cannot be copied now. The stream and the other copies go on.
+func (s *session) postponeCopy(t *table, err error) {
+	if t.copyError == nil || t.copyError.Error() != err.Error() {
+		s.Runner.Log.Error("cannot copy the table yet", "table", t.Name.String(), "cause", describeError(err))
+	}
+	t.copyError = err
+	t.copyNotBefore = time.Now().Add(s.VerifyInterval)
 	s.report()
 }
 
@@ -83,139 +215,4 @@ func describeError(err error) string {
 		return err.Error() + "; " + hinted.Hint
 	}
 	return err.Error()
-}
-
-// copyTable writes all rows of a table, and then deletes the other keys from its topic. db has the snapshot.
-func (s *session) copyTable(ctx context.Context, db *pgx.Conn, t *table, lsn pglogrepl.LSN) error {
-	// The definition must be that of the snapshot, so that every later change of it is noticed.
-	d, err := s.readDefinition(ctx, db, t)
-	if err != nil {
-		return err
-	}
-	p, err := s.readPublication(ctx)
-	if err != nil {
-		return err
-	}
-	if d == nil || !d.isPublished() || s.checkTable(t, d, p).Err() != nil {
-		return errAltered
-	}
-	e, err := s.newEncoder(ctx, t, d.writtenColumns(), namesOf(d.keyColumns()))
-	if err != nil {
-		return err
-	}
-	if err := s.lockUnaltered(ctx, db, t, d); err != nil {
-		return err
-	}
-	before, err := s.describeOwnTopic(ctx, t)
-	if err != nil {
-		return err
-	}
-	// These are committed with the first rows, in case the copy is interrupted.
-	t.Encoding = s.Encoding
-	t.KeyForm, t.KeySchemaID = e.keyForm, e.keySchemaID
-	t.copyError = nil
-	t.setDefinition(d)
-
-	from := origin{lsn: lsn, time: time.Now()}
-	if err := s.copyRows(ctx, db, t, e, from); err != nil {
-		return err
-	}
-	rows := t.rows
-	if !before.isEmpty() {
-		missing := deletion{table: t, change: change{op: opTruncate, origin: from}, commit: s.commit}
-		if t.HasOldKeyForms {
-			missing.change.op = opRekey
-		}
-		if err := s.deleteMissingKeys(ctx, missing, before); err != nil {
-			return err
-		}
-	}
-	t.Phase = phaseStreaming
-	t.Warning = ""
-	t.HasOldKeyForms = false
-	t.hasUnsavedState = true
-	if err := s.commit(ctx); err != nil {
-		return err
-	}
-	s.Runner.Log.Info("copied the table", "table", t.Name.String(), "rows", rows, "tombstones", t.rows-rows)
-	return nil
-}
-
-// lockUnaltered keeps migrations away from a table, and returns errAltered unless it still has the rows
-// and columns of the snapshot. A snapshot sees no rows in a table that was rewritten after it.
-func (s *session) lockUnaltered(ctx context.Context, db *pgx.Conn, t *table, d *definition) error {
-	_, lockErr := db.Exec(ctx, "SELECT "+d.from()+" LIMIT 0") // unlike LOCK, it needs the right for only one column
-	now, err := s.readDefinition(ctx, s.db, t)
-	if err != nil {
-		return err
-	}
-	isSameTable := now != nil && now.OID == d.OID && now.Name == d.Name
-	if !isSameTable || len(d.rewrittenParts(now)) > 0 || d.columnDifference(now) != "" {
-		return errAltered
-	}
-	return lockErr
-}
-
-// selectRows returns the query of the published rows and columns of a table, and their estimated number.
-func (s *session) selectRows(ctx context.Context, db *pgx.Conn, d *definition) (query string, rows int64, err error) {
-	filter := "true"
-	if d.Membership.HasRowFilter {
-		const read = `SELECT pg_get_expr(prqual, prrelid) FROM pg_publication_rel
-			WHERE prrelid = $1 AND prpubid = (SELECT oid FROM pg_publication WHERE pubname = $2)`
-		if err := db.QueryRow(ctx, read, d.OID, s.publicationName()).Scan(&filter); err != nil {
-			return "", 0, fmt.Errorf("read the row filter: %w", err)
-		}
-	}
-	const estimate = `SELECT coalesce(sum(greatest(reltuples, 0)), 0)::int8 FROM pg_class
-		WHERE relkind = 'r' AND (oid = $1::oid OR oid IN (SELECT relid FROM pg_partition_tree($1::oid)))`
-	if err := db.QueryRow(ctx, estimate, d.OID).Scan(&rows); err != nil {
-		return "", 0, fmt.Errorf("estimate the rows: %w", err)
-	}
-	var names []string
-	for _, c := range d.writtenColumns() {
-		names = append(names, pgx.Identifier{c.Name}.Sanitize())
-	}
-	return fmt.Sprintf("SELECT %s %s WHERE %s", strings.Join(names, ", "), d.from(), filter), rows, nil
-}
-
-// copyRows writes and commits the rows of a table.
-func (s *session) copyRows(ctx context.Context, db *pgx.Conn, t *table, e *encoder, from origin) error {
-	query, estimate, err := s.selectRows(ctx, db, &t.Definition)
-	if err != nil {
-		return err
-	}
-	// Restart the table's count, which shows the progress.
-	s.reportedRows -= t.rows
-	t.rows, t.rowsEstimate = 0, estimate
-	defer func() { t.rowsEstimate = 0 }()
-	log := s.Runner.Log.With("table", t.Name.String(), "rows_estimate", estimate)
-	log.Info("copying the table")
-	logged := time.Now()
-
-	// The rows arrive in their text form, as in the stream.
-	rows := db.PgConn().ExecParams(ctx, query,
-		nil /* values */, nil /* their types */, nil /* their formats */, nil /* result formats: text */)
-	c := change{op: opRead, origin: from}
-	for rows.NextRow() {
-		c.after = rows.Values()
-		if err := s.writer.writeChange(ctx, t, e, &c, c.after, false /* isTombstone */); err != nil {
-			return err
-		}
-		const rowsPerClockReading = 256
-		isDue := t.rows%rowsPerClockReading == 0 && s.writer.isOlderThan(copyCommitInterval)
-		if !isDue && !s.writer.isFull() {
-			continue
-		}
-		if err := s.commit(ctx); err != nil {
-			return err
-		}
-		if time.Since(logged) >= copyLogInterval {
-			logged = time.Now()
-			log.Info("copying the table", "rows", t.rows)
-		}
-	}
-	if _, err := rows.Close(); err != nil {
-		return err
-	}
-	return s.commit(ctx)
 }

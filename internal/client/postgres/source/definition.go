@@ -60,12 +60,13 @@ type column struct {
 	Number int    `json:"number"`
 	Name   string `json:"name"`
 	declaredType
+	Collation       uint32 `json:"collation,omitempty"`
 	Generated       string `json:"generated,omitempty"`       // pg_attribute.attgenerated
 	Version         string `json:"version"`                   // the transaction that last altered it
 	HasInitialValue bool   `json:"hasInitialValue,omitempty"` // it was added with a default
 	IsUnreadable    bool   `json:"isUnreadable,omitempty"`    // by the source's role
 	IsUnpublished   bool   `json:"isUnpublished,omitempty"`   // the publication's column list lacks it
-	// ExcludedAs is its name in Source.Excluded, or "". It stays excluded if it is renamed.
+	// ExcludedAs is its name in Source.ExcludedColumns, or "". It stays excluded if it is renamed.
 	ExcludedAs string `json:"excludedAs,omitempty"`
 
 	// These describe the types within Type, at any depth. Altering one changes the text of stored values.
@@ -91,9 +92,22 @@ type part struct {
 
 // membership is a table's entry in the publication. It is zero if there is none.
 type membership struct {
+	// Version has the publication's OID, the transaction that last altered it, and the entry's OID if
+	// there is one, separated by slashes.
 	Version       string `json:"version"`
+	Owner         uint32 `json:"owner,omitempty"` // of the publication; 0 in the state of earlier releases
 	HasColumnList bool   `json:"hasColumnList,omitempty"`
 	HasRowFilter  bool   `json:"hasRowFilter,omitempty"`
+}
+
+// isSame reports whether the table has been published in the same way from m until next. A new owner
+// explains that the publication was altered.
+func (m membership) isSame(next membership) bool {
+	if m.Owner == next.Owner || m.Owner == 0 || next.Owner == 0 {
+		return m.Version == next.Version
+	}
+	oids := func(m membership) []string { return slices.Delete(strings.Split(m.Version, "/"), 1, 2) }
+	return slices.Equal(oids(m), oids(next))
 }
 
 const (
@@ -101,6 +115,7 @@ const (
 	kindPartitioned = "p"
 
 	identityNothing = "n"
+	identityIndex   = "i"
 	identityFull    = "f"
 
 	generatedStored  = "s"
@@ -120,10 +135,10 @@ func (s *Source) readDefinition(ctx context.Context, db *pgx.Conn, t *table) (*d
 	if err != nil {
 		return nil, fmt.Errorf("read the definition of %s: %w", t.Name, err)
 	}
-	if d.Name != t.Name && slices.Contains(s.Tables, d.Name) {
+	if d.Name != t.Name && s.isSelected(d.Name) {
 		return nil, nil // it has a topic under its new name
 	}
-	excluded := s.Excluded[t.Name]
+	excluded := s.excludedColumns(t)
 	for i := range d.Columns {
 		c := &d.Columns[i]
 		switch formerName := known.column(c.Number).ExcludedAs; {
@@ -181,6 +196,13 @@ func (d *definition) part(oid uint32) *part {
 		return nil
 	}
 	return &d.Parts[i]
+}
+
+func (d *definition) partOIDs() (oids []uint32) {
+	for _, p := range d.Parts {
+		oids = append(oids, p.OID)
+	}
+	return oids
 }
 
 // from returns the FROM clause for the table's rows. Tables that inherit from it are not published.

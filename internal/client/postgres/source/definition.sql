@@ -31,7 +31,7 @@ WITH RECURSIVE root AS (
 ), membership AS (
     -- PostgreSQL 14 lacks column lists, row filters and pg_publication_namespace. So the first two are
     -- read through JSON, and a published schema is found by its dependencies.
-    SELECT p.oid AS publication, p.xmin AS version, r.oid AS entry,
+    SELECT p.oid AS publication, p.xmin AS version, r.oid AS entry, p.pubowner,
         nullif(to_jsonb(r) -> 'prattrs', 'null') AS column_list, to_jsonb(r) ->> 'prqual' AS row_filter
     FROM root CROSS JOIN pg_publication p
     LEFT JOIN pg_publication_rel r ON r.prpubid = p.oid AND r.prrelid = root.oid
@@ -55,6 +55,7 @@ SELECT json_build_object(
             'name', attname,
             'type', atttypid::int8,
             'modifier', atttypmod,
+            'collation', attcollation::int8,
             'generated', attgenerated,
             'isUnpublished', (SELECT NOT column_list @> to_jsonb(attnum) FROM membership),
             'isUnreadable', NOT (has_column_privilege(root.oid, attnum, 'SELECT')
@@ -103,6 +104,7 @@ SELECT json_build_object(
     'membership', (
         SELECT json_build_object(
             'version', concat_ws('/', publication, version, entry),
+            'owner', pubowner::int8,
             'hasColumnList', column_list IS NOT NULL,
             'hasRowFilter', row_filter IS NOT NULL)
         FROM membership),

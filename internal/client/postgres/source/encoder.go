@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/jackc/pglogrepl"
@@ -37,13 +38,21 @@ const (
 // A change is what happened to one row.
 type change struct {
 	op            operation
-	before, after row // nil if there is none, or if PostgreSQL has not sent it
+	before, after row      // nil if there is none, or if PostgreSQL has not sent it
+	since         [][]byte // the values of postgres.SinceHeader by partition, or nil
 	origin
 }
 
-// An origin says where a change comes from: a transaction, or the snapshot of a copy.
+func formatOffsets(offsets []int64) (texts [][]byte) {
+	for _, offset := range offsets {
+		texts = append(texts, strconv.AppendInt(nil, offset, 10))
+	}
+	return texts
+}
+
+// An origin says where a change comes from: a transaction, or a copy.
 type origin struct {
-	lsn   pglogrepl.LSN // the WAL position of the commit or the snapshot
+	lsn   pglogrepl.LSN // the WAL position of the commit, or that of the stream in a copy
 	index int64         // counts the changes of the transaction from 1; 0 in a copy
 	xid   uint32        // PostgreSQL's transaction ID
 	time  time.Time

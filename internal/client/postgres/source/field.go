@@ -20,7 +20,22 @@ type field struct {
 	base     uint32 // the type without domains; that of the elements if isArray
 	modifier int32  // the length or precision of base, or -1
 	isArray  bool
-	equals   string // the operator that compares two values with the help of an index
+
+	builtInTypeName string // see postgres.LayoutColumn
+	operatorSchema  string // quoted
+}
+
+// operator returns the comparison that the type's indexes and ORDER BY use.
+func (f field) operator(symbol string) string {
+	return fmt.Sprintf("OPERATOR(%s.%s)", f.operatorSchema, symbol)
+}
+
+// parameterType returns the type of a value that the field is compared with, or 0 to have it inferred.
+func (f field) parameterType() uint32 {
+	if f.isArray {
+		return 0
+	}
+	return f.base
 }
 
 // typeQuery steps from a domain to its base type, and once from an array to its elements. An
@@ -33,8 +48,8 @@ const typeQuery = `WITH RECURSIVE types (depth, oid, modifier, is_array) AS (
 		FROM types JOIN pg_type t USING (oid)
 		WHERE t.typtype = 'd' OR (t.typinput = 'array_in'::regproc AND t.typdelim = ',' AND NOT is_array))
 	SELECT CASE WHEN t.oid IS NULL THEN 'text' ELSE format_type($1, $2) END, oid, modifier, is_array,
-		CASE WHEN t.typtype = 'b' AND NOT is_array THEN format('OPERATOR(%s.=)', typnamespace::regnamespace)
-			ELSE '=' END
+		CASE WHEN oid < $3 THEN format_type(oid, modifier) ELSE 'text' END || CASE WHEN is_array THEN '[]' ELSE '' END,
+		CASE WHEN t.typtype = 'b' AND NOT is_array THEN typnamespace::regnamespace::text ELSE 'pg_catalog' END
 	FROM types LEFT JOIN pg_type t USING (oid) ORDER BY depth DESC LIMIT 1`
 
 // fieldsOf looks up the types of columns. A type that has been dropped since counts as text.
@@ -44,8 +59,9 @@ func (s *session) fieldsOf(ctx context.Context, columns []column) (fields []fiel
 	for _, c := range columns {
 		f, isKnown := s.types[c.declaredType]
 		if !isKnown {
-			found := s.db.QueryRow(ctx, typeQuery, c.Type, c.Modifier)
-			if err := found.Scan(&f.typeName, &f.base, &f.modifier, &f.isArray, &f.equals); err != nil {
+			found := s.db.QueryRow(ctx, typeQuery, c.Type, c.Modifier, firstUserOID)
+			err := found.Scan(&f.typeName, &f.base, &f.modifier, &f.isArray, &f.builtInTypeName, &f.operatorSchema)
+			if err != nil {
 				return nil, fmt.Errorf("read the type of the column %s: %w", c.Name, err)
 			}
 			s.types[c.declaredType] = f

@@ -47,9 +47,8 @@ func (f field) textForm() string {
 // noteKeyForm has a table copied again if its keys are now written in another form than by its last
 // copy, because new records do not replace the old ones.
 func (s *session) noteKeyForm(t *table, form string, schemaID int32) {
-	wasCopied := t.Encoding != ""
 	isOtherForm := t.KeyForm != "" && form != t.KeyForm
-	if wasCopied && (isOtherForm || schemaID != t.KeySchemaID) {
+	if t.wasFollowed() && (isOtherForm || schemaID != t.KeySchemaID) {
 		s.requestCopy(t, "its key or the encoding of its key has changed")
 		t.HasOldKeyForms = true
 		t.hasUnsavedState = true

@@ -31,6 +31,7 @@ func (s *stream) readOmitted(ctx context.Context, to *target, r row) error {
 			return err
 		}
 		t := to.table
+		s.countOmittedRead(t)
 		err := s.readValue(ctx, to, r, i)
 		const insufficientPrivilege, invalidStatementClass, invalidDataClass = "42501", "42", "22"
 		switch state := postgres.SQLState(err); {
@@ -48,6 +49,17 @@ func (s *stream) readOmitted(ctx context.Context, to *target, r row) error {
 	return nil
 }
 
+// countOmittedRead names the remedy once a table has needed many queries.
+func (s *stream) countOmittedRead(t *table) {
+	const many = 1000
+	t.omittedReads++
+	if t.omittedReads == many {
+		s.Runner.Log.Info("updates omit large values, and a query for each slows all tables down",
+			"table", t.Name.String(), "queries", many,
+			"remedy", "if the source falls behind, give the table and its partitions REPLICA IDENTITY FULL")
+	}
+}
+
 // readValue sets r[index] if the table has a row with the key of r.
 func (s *stream) readValue(ctx context.Context, to *target, r row, index int) error {
 	fields := to.encoder.fields
@@ -56,7 +68,7 @@ func (s *stream) readValue(ctx context.Context, to *target, r row, index int) er
 	for _, i := range to.encoder.keyIndexes {
 		key = append(key, r[i])
 		name := pgx.Identifier{fields[i].name}.Sanitize()
-		conditions = append(conditions, fmt.Sprintf("%s %s $%d", name, fields[i].equals, len(key)))
+		conditions = append(conditions, fmt.Sprintf("%s %s $%d", name, fields[i].operator("="), len(key)))
 	}
 	// The cast gives the value the type that its column had at the update.
 	query := fmt.Sprintf("SELECT %s::%s %s WHERE %s", pgx.Identifier{fields[index].name}.Sanitize(),

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
@@ -72,7 +73,7 @@ func (in *inspection) checkOptions(d *definition, p publication) postgres.Findin
 // new and recreated tables, and does not undo what an administrator has decided.
 func (in *inspection) checkMembership(t *table, d *definition, p publication) postgres.Findings {
 	before := t.Definition.Membership
-	wasRemoved := t.Definition.OID == d.OID && t.Phase != phaseCopying
+	wasRemoved := t.Definition.OID == d.OID && !t.skipsChanges() && !t.SkipsCopy
 	const unpublished = "the table %s is not in the publication %s, so its changes are not sent"
 	fix := in.addTableSQL(d.Name)
 	switch {
@@ -102,4 +103,33 @@ func (in *inspection) ensurePublication(ctx context.Context) error {
 		return fmt.Errorf("create the publication %s: %w", in.publicationName(), err)
 	}
 	return nil
+}
+
+// publish adds a table to the publication unless it is there, and updates its current definition. It
+// returns errAltered if the table is no longer the one that has passed the checks, because PostgreSQL
+// could then reject the application's updates.
+func (s *session) publish(ctx context.Context, t *table) error {
+	if t.current.isPublished() {
+		return nil
+	}
+	// The stream waits meanwhile. The timeout is longer than the second after which autovacuum yields.
+	const setTimeout = "SET LOCAL lock_timeout = '1500ms'; "
+	return pgx.BeginFunc(ctx, s.db, func(tx pgx.Tx) error {
+		if _, err := tx.Exec(ctx, setTimeout+s.addTableSQL(t.current.Name)); err != nil {
+			return fmt.Errorf("add the table to the publication %s: %w", s.publicationName(), err)
+		}
+		published, err := s.readDefinition(ctx, tx.Conn(), t)
+		if err != nil {
+			return err
+		}
+		checked := *t.current
+		if published != nil {
+			checked.Membership = published.Membership
+		}
+		if !reflect.DeepEqual(published, &checked) {
+			return errAltered
+		}
+		t.current = published
+		return nil
+	})
 }

@@ -22,6 +22,9 @@ func (s *stream) handleRelation(m *cursor) error {
 		return err
 	}
 	if known := s.relations[r.oid]; known == nil || !reflect.DeepEqual(known.relation, r) {
+		if known != nil {
+			s.discardRanges(s.tableOf(&r)) // rows with the old columns must not follow those with the new ones
+		}
 		s.relations[r.oid] = &streamedRelation{relation: r}
 	}
 	return nil
@@ -45,24 +48,40 @@ func (s *stream) targetOf(ctx context.Context, oid uint32) (_ *target, err error
 	return r.target, err
 }
 
-// tableOf returns the listed table that has the name of a relation, or had it before a rename.
-func (s *stream) tableOf(r *relation) (renamed *table) {
-	for _, t := range s.tables {
-		if t.Name == r.name {
-			return t
-		}
-		if t.Definition.OID == r.oid {
-			renamed = t
-		}
+// tableOf returns the table that has the name of a relation, or had it before a rename, or nil.
+func (s *stream) tableOf(r *relation) *table {
+	if t := s.tablesByName[r.name]; t != nil {
+		return t
 	}
-	return renamed
+	if i := slices.IndexFunc(s.tables, func(t *table) bool { return t.Definition.OID == r.oid }); i >= 0 {
+		return s.tables[i]
+	}
+	return nil
+}
+
+// discoverRelation looks for new tables if a pattern matches a relation that was created or renamed
+// since the last comparison.
+func (s *stream) discoverRelation(ctx context.Context, r *relation) error {
+	t := s.tablesByName[r.name]
+	isKnown := t != nil && t.current != nil && t.current.OID == r.oid
+	if isKnown || s.isListed(r.name) || !s.isSelected(r.name) {
+		return nil
+	}
+	if err := s.awaitVisible(ctx); err != nil {
+		return err
+	}
+	s.isComparisonDue = true // it prepares their copies
+	return s.compareTables(ctx, func(*table) bool { return false })
 }
 
 // newTarget follows a Relation message. The stored definition is older or newer than the message, and
 // the current one newer, so they supply only what the message lacks.
 func (s *stream) newTarget(ctx context.Context, r *relation) (*target, error) {
+	if err := s.discoverRelation(ctx, r); err != nil {
+		return nil, err
+	}
 	t := s.tableOf(r)
-	if t == nil || t.Phase == phaseCopying {
+	if t == nil || t.skipsChanges() {
 		return &target{}, nil
 	}
 	// The queries must see what this transaction has created or altered.
@@ -105,7 +124,7 @@ func (s *stream) isKept(t *table, name string, definitions []*definition) bool {
 			isGenerated = c.Generated != "" && s.server.version >= postgres18 // earlier ones do not send them
 		}
 	}
-	return !isExcluded && !isGenerated && !slices.Contains(s.Excluded[t.Name], name)
+	return !isExcluded && !isGenerated && !slices.Contains(s.excludedColumns(t), name)
 }
 
 // chooseKey returns the names of the key's columns, or nil if some are not among kept. The message has

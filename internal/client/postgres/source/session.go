@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -28,8 +29,9 @@ type session struct {
 	position    position // of what has been given to the writer
 	committed   position // as of the last Kafka commit
 	// reportedRows is the sum of the tables' rows at the last commit.
-	reportedRows int64
-	types        map[declaredType]field // the cache of fieldsOf
+	reportedRows   int64
+	types          map[declaredType]field // the cache of fieldsOf
+	catalogVersion string                 // at the last comparison
 }
 
 func (s *Source) runSession(ctx context.Context) error {
@@ -94,20 +96,22 @@ func (s *session) prepare(ctx context.Context) error {
 	s.position.Timeline = s.server.timeline
 
 	for name, t := range s.stored.tables {
-		if slices.Contains(s.tables, t) || t.Phase == phaseCopying {
+		if s.tablesByName[t.Name] == t || t.skipsChanges() {
 			continue
 		}
 		t.Phase = phaseCopying // its changes are skipped, so it needs a copy if it is listed again
-		if err := s.store(ctx, tableKeyPrefix+name, t); err != nil {
+		t.Copy = nil
+		t.SkipsCopy = false
+		if err := s.store(ctx, postgres.TableKeyPrefix+name, t); err != nil {
 			return err
 		}
 	}
 	// inspect has put the tables of these requests into phaseResyncing. The commit below stores that
 	// phase and deletes the requests atomically.
 	for name := range s.stored.resyncs {
-		isListed := slices.ContainsFunc(s.Tables, func(listed TableName) bool { return listed.String() == name })
+		isFollowed := slices.ContainsFunc(s.tables, func(t *table) bool { return t.Name.String() == name })
 		isForAllTables := name == ""
-		if !isForAllTables && !isListed {
+		if !isForAllTables && !isFollowed {
 			s.Runner.Log.Warn("ignoring the resync of a table that is not in --tables", "table", name)
 		}
 		tombstone := &kgo.Record{Key: []byte(resyncKeyPrefix + name)}
@@ -128,6 +132,8 @@ func (s *session) prepare(ctx context.Context) error {
 	if s.position.LSN, err = s.createSlot(ctx); err != nil {
 		return err
 	}
+	s.stored.position = &s.position
+	s.isStartingOver = false
 	return s.commit(ctx)
 }
 
@@ -142,7 +148,8 @@ func (s *session) openTopics(ctx context.Context) (err error) {
 	}
 	s.stateOutput = s.writer.open(s.stored.topic, s.stored.topic.ends)
 	for _, t := range s.tables {
-		if t.current == nil { // a misspelled name must not create a topic
+		hasTopic := t.current != nil && t.TopicID != ""
+		if !hasTopic && !t.isUsable() { // a misspelled or skipped table must not create one
 			continue
 		}
 		if err := s.openTopic(ctx, t); err != nil {
@@ -154,17 +161,17 @@ func (s *session) openTopics(ctx context.Context) (err error) {
 
 // requestCopy has a table copied again. Its changes are written meanwhile.
 func (s *session) requestCopy(t *table, cause string) {
-	if t.needsCopy() {
+	if t.awaitsCopy() && !t.SkipsCopy {
 		return
 	}
-	t.Phase = phaseResyncing
-	t.hasUnsavedState = true
+	t.SkipsCopy = false
+	t.awaitCopy()
 	s.Runner.Log.Info("the table will be copied again", "table", t.Name.String(), "cause", cause)
 }
 
 // warn reports until the next copy that the older records of a table may differ from its rows.
 func (s *session) warn(t *table, cause string) {
-	if t.Warning == cause || t.needsCopy() {
+	if t.Warning == cause || t.awaitsCopy() {
 		return
 	}
 	t.Warning = cause
@@ -202,7 +209,7 @@ func (s *session) commit(ctx context.Context) error {
 			continue
 		}
 		t.hasUnsavedState = false
-		if err := s.store(ctx, tableKeyPrefix+t.Name.String(), t); err != nil {
+		if err := s.store(ctx, postgres.TableKeyPrefix+t.Name.String(), t); err != nil {
 			return err
 		}
 	}
@@ -222,11 +229,12 @@ func (s *session) report() {
 	var tables []admin.ConnectorTable
 	var rows int64
 	for _, t := range s.tables {
-		status := s.statusOf(t)
 		if t.isReadyToCopy() {
 			state = admin.ConnectorCopying
 		}
-		tables = append(tables, status)
+		if t.current != nil || s.isListed(t.Name) {
+			tables = append(tables, s.statusOf(t))
+		}
 		rows += t.rows
 	}
 	s.records.Add(rows - s.reportedRows)
@@ -242,28 +250,34 @@ func (s *session) report() {
 
 func (s *session) statusOf(t *table) admin.ConnectorTable {
 	status := admin.ConnectorTable{
-		Table:        t.Name.String(),
-		Topic:        t.topic,
-		State:        string(t.Phase),
-		Rows:         t.rows,
-		RowsEstimate: t.rowsEstimate,
+		Table: t.Name.String(),
+		Topic: t.topic,
+		State: string(t.Phase),
+		Rows:  t.rows,
 	}
-	for _, f := range slices.Concat(t.findings, s.olderRecordsWarning(t)) {
-		text := f.Problem + "; " + f.Fix()
-		switch {
-		case !f.IsWarning:
-			status.Error = cmp.Or(status.Error, text)
-		case status.Warning == "":
-			status.Warning = text
-		default:
-			status.Warning += "; also, " + text
+	if c := t.Copy; c != nil {
+		status.Rows = c.Rows
+		status.RowsEstimate = max(c.rowsEstimate, c.Rows)
+		status.SecondsLeft = int64(c.timeLeft.Seconds())
+	}
+	var problems, warnings []string
+	for _, f := range s.findingsOf(t) {
+		if text := f.Problem + "; " + f.Fix(); f.IsWarning {
+			warnings = append(warnings, text)
+		} else {
+			problems = append(problems, text)
 		}
 	}
+	status.Error = strings.Join(problems, " Also, ")
+	status.Warning = strings.Join(warnings, "; also, ")
 	if t.copyError != nil && t.current != nil {
 		status.Error = cmp.Or(status.Error, describeError(t.copyError))
 	}
-	if status.Error != "" || t.current == nil {
+	switch {
+	case status.Error != "" || t.current == nil:
 		status.State = "waiting"
+	case !t.isUsable():
+		status.State = "skipped"
 	}
 	return status
 }

@@ -87,7 +87,9 @@ func (in *inspection) checkContinuity(ctx context.Context, slot *slotInfo) error
 	stored := in.stored.position
 	switch {
 	case in.isOtherDatabase() && !in.stored.hasResyncOfAll():
-		in.addProblem("give each database's source its own name; if the database has moved, "+in.resyncAllHint(),
+		remedy := "give each database's source its own name; if the database was moved or upgraded, " +
+			in.resyncAllHint() + " (with --no-copy if the topics have all its changes)"
+		in.addProblem(remedy,
 			"the source %s belongs to the database %s, not to %s", in.Runner.Name, stored.Database, in.server.database)
 	case slot != nil && !slot.isInThisDatabase:
 		in.addProblem("give the source another name", "the replication slot %s belongs to another database", in.slot())
@@ -95,7 +97,7 @@ func (in *inspection) checkContinuity(ctx context.Context, slot *slotInfo) error
 		in.isStartingOver = true
 	case stored == nil && (slot != nil || len(in.stored.tables) > 0):
 		in.addGap("unless a source of this name writes to another cluster, "+in.resyncAllHint(),
-			"the source has run before, but the topic %s has no position", positionTopic(in.Runner.Name))
+			"the source has run before, but the topic %s has no position", postgres.PositionTopic(in.Runner.Name))
 	case in.needsSlot(): // there is no position to continue from
 	case slot.gapProblem(stored.LSN) != "":
 		in.addGap(in.resyncAllHint(), "the replication slot %s %s", in.slot(), slot.gapProblem(stored.LSN))

@@ -1,18 +1,18 @@
-// Package source copies PostgreSQL tables to compacted topics: first their rows, then every change,
+// Package source copies PostgreSQL tables to compacted topics: their rows and every change,
 // exactly once for consumers with read_committed.
 //
 // Several processes of a source may run, of which one is active. A session is one attempt of that
 // process to work. It fences its predecessor, reads the stored state, checks that the database and
-// the topics still fit that state, and then follows the replication slot. It copies a table at the
-// position of a snapshot in that stream.
+// the topics still fit that state, and then follows the replication slot. It copies tables in ranges
+// between the changes of that stream, as copy.go explains.
 // Every error ends the session, so there is one path of recovery.
 //
 // Three invariants hold:
 //
 //  1. The WAL position and the tables' states are in the same Kafka transaction as the records.
 //  2. The slot is confirmed only up to a committed position.
-//  3. After a table's first copy, each change with a key is written, with the columns that the table
-//     had then. A doubt about older records causes a warning or another copy, and never skips a change.
+//  3. Once a table's first copy has begun, each change with a key is written, with the columns that the
+//     table had then. A doubt about older records causes a warning or another copy, and skips no change.
 package source
 
 import (
@@ -33,11 +33,14 @@ import (
 
 // Source is one process of a source connector. Set the exported fields before calling a method.
 type Source struct {
-	Runner     *postgres.Runner
-	Tables     []TableName
-	Excluded   map[TableName][]string // the names of the columns to leave out
-	Encoding   Encoding
-	Partitions int32 // of the topics that it creates
+	Runner          *postgres.Runner
+	Tables          []TableName            // names or patterns, as in the next two fields
+	ExcludedTables  []TableName            // exceptions from the patterns of Tables
+	ExcludedColumns map[TableName][]string // the names of the columns to leave out
+	// SkipsFirstCopy applies to listed tables, and to those that a pattern matches at the first start.
+	SkipsFirstCopy bool
+	Encoding       Encoding
+	Partitions     int32 // of the topics that it creates
 	// VerifyInterval is how often the catalog and the topics are compared with the stored state.
 	VerifyInterval time.Duration
 	// Registry connects to the schema registry. Only Avro needs it.

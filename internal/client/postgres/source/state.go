@@ -15,19 +15,14 @@ import (
 	"github.com/moldau/moldau/internal/client/postgres"
 )
 
-// The keys in partition 0 of the position topic. The values are JSON.
+// The keys in the position topic, besides postgres.TableKeyPrefix. The values are JSON.
 const (
-	positionKey    = "position"
-	tableKeyPrefix = "table/" // followed by schema.table
+	positionKey = "position"
 	// resyncKeyPrefix, alone or followed by schema.table, is a request of `moldau pg resync`.
 	resyncKeyPrefix = "resync/"
 )
 
 const stateVersion = 1
-
-func positionTopic(name string) string {
-	return admin.Postgres.ID(admin.ConnectorSource, name) + ".position"
-}
 
 // A position says what the topics have: all transactions that commit before LSN (a position in
 // PostgreSQL's WAL), and the first Changes changes of the one that commits at LSN. Changes are
@@ -66,7 +61,7 @@ type commit struct {
 type phase string
 
 const (
-	phaseCopying   phase = "copying" // its topic starts with a copy, so the changes before that are skipped
+	phaseCopying   phase = "copying" // its topic starts with a copy, and the changes before that begins are skipped
 	phaseStreaming phase = "streaming"
 	phaseResyncing phase = "resyncing" // its changes are written, and it needs another copy
 )
@@ -76,8 +71,15 @@ type table struct {
 	Name    TableName `json:"name"`
 	Phase   phase     `json:"phase"`
 	Warning string    `json:"warning,omitempty"` // why older records may differ from their rows
-	// Definition is zero before the first copy. It is not replaced while the table needs a copy.
-	Definition definition `json:"catalog"`
+	// Copy is nil unless a copy has begun and not ended.
+	Copy *tableCopy `json:"copy,omitempty"`
+	// SkipsCopy says that the awaited copy is to end as it begins.
+	SkipsCopy bool `json:"skipsCopy,omitempty"`
+	// Definition is zero before the first copy. It is not replaced while the table awaits a copy.
+	Definition definition      `json:"catalog"`
+	Layout     postgres.Layout `json:"layout,omitzero"` // of Definition, for sinks
+	// FormerNames are those under which the table had other topics.
+	FormerNames []TableName `json:"formerNames,omitempty"`
 	// EverExcluded has the names that excluded columns have had. Changes that are not read yet may use them.
 	EverExcluded []string `json:"everExcluded,omitempty"`
 
@@ -97,44 +99,81 @@ type table struct {
 	output          *output // nil until the topic is opened
 	hasUnsavedState bool    // the stored fields have changed since the last commit
 	rows            int64   // records written in this session
-	rowsEstimate    int64   // during a copy
+	omittedReads    int64   // queries for omitted values in this session
 
-	// These are from the last comparison. current is nil if the table does not exist.
-	current  *definition
-	findings postgres.Findings
+	// These are from the last comparison. current is nil if the table does not exist, and is replaced
+	// only by a different definition.
+	current       *definition
+	findings      postgres.Findings
+	topicFindings postgres.Findings // why a new table cannot have its topic
 
-	copyError     error // why the last copy has failed
+	copyAfter     pglogrepl.LSN // where in the stream the awaited copy can begin, or 0 if it is not prepared
+	copyError     error         // why the copy has last failed
 	copyNotBefore time.Time
 }
 
 func (t *table) needsCopy() bool { return t.Phase != phaseStreaming }
 
+// awaitsCopy reports whether the table needs a copy that has not begun.
+func (t *table) awaitsCopy() bool { return t.needsCopy() && t.Copy == nil }
+
+// awaitCopy abandons a running copy. The table's changes are written until the next one begins.
+func (t *table) awaitCopy() {
+	t.Phase = phaseResyncing
+	t.Copy = nil
+	t.hasUnsavedState = true
+}
+
+func (t *table) skipsChanges() bool {
+	return (t.Phase == phaseCopying && t.Copy == nil) || len(t.topicFindings) > 0
+}
+
+// wasFollowed reports whether a copy has ever begun.
+func (t *table) wasFollowed() bool { return t.Encoding != "" }
+
+func (t *table) isUsable() bool {
+	return t.current != nil && t.findings.Err() == nil && len(t.topicFindings) == 0
+}
+
 func (t *table) isReadyToCopy() bool {
-	return t.needsCopy() && t.current != nil && t.findings.Err() == nil && time.Now().After(t.copyNotBefore)
+	return t.needsCopy() && t.isUsable() && time.Now().After(t.copyNotBefore)
+}
+
+// ResyncOptions are the value of a request for a resync.
+type ResyncOptions struct {
+	// SkipsCopy replaces the slot if necessary, and takes the topics to be up to date.
+	SkipsCopy bool `json:"skipsCopy,omitempty"`
 }
 
 // state is the content of the position topic.
 type state struct {
-	position *position         // nil if there is none
-	tables   map[string]*table // by schema.table
-	resyncs  map[string]bool   // by schema.table, or "" for all
-	topic    *topicInfo        // nil if the position topic does not exist
+	position *position                // nil if there is none
+	tables   map[string]*table        // by schema.table
+	resyncs  map[string]ResyncOptions // by schema.table, or "" for all
+	topic    *topicInfo               // nil if the position topic does not exist
 }
 
-func (st *state) hasResyncOfAll() bool { return st.resyncs[""] }
+func (st *state) hasResyncOfAll() bool {
+	_, isRequested := st.resyncs[""]
+	return isRequested
+}
 
-func (st *state) hasResync(name TableName) bool {
-	return st.hasResyncOfAll() || st.resyncs[name.String()]
+func (st *state) resyncOf(name TableName) (request ResyncOptions, isRequested bool) {
+	request, isRequested = st.resyncs[name.String()]
+	if !isRequested {
+		request, isRequested = st.resyncs[""]
+	}
+	return request, isRequested
 }
 
 // readState reads the position topic. If that has an open transaction, it waits for its end.
 func (s *Source) readState(ctx context.Context, kafka *cluster) (*state, error) {
-	name := positionTopic(s.Runner.Name)
+	name := postgres.PositionTopic(s.Runner.Name)
 	topics, err := kafka.describe(ctx, name)
 	if err != nil {
 		return nil, err
 	}
-	st := &state{tables: map[string]*table{}, resyncs: map[string]bool{}, topic: topics[name]}
+	st := &state{tables: map[string]*table{}, resyncs: map[string]ResyncOptions{}, topic: topics[name]}
 	if st.topic == nil {
 		return st, nil
 	}
@@ -162,10 +201,12 @@ func (s *Source) readState(ctx context.Context, kafka *cluster) (*state, error) 
 
 func (st *state) decode(key string, value []byte) error {
 	if name, isResync := strings.CutPrefix(key, resyncKeyPrefix); isResync {
-		st.resyncs[name] = true
-		return nil
+		var request ResyncOptions
+		err := json.Unmarshal(value, &request)
+		st.resyncs[name] = request
+		return err
 	}
-	if name, isTable := strings.CutPrefix(key, tableKeyPrefix); isTable {
+	if name, isTable := strings.CutPrefix(key, postgres.TableKeyPrefix); isTable {
 		t := &table{}
 		st.tables[name] = t
 		return json.Unmarshal(value, t)
@@ -186,7 +227,7 @@ func (st *state) decode(key string, value []byte) error {
 // Resync asks the source with this name to copy some tables again.
 // Without tables, it copies all, and starts over with a new slot if it cannot continue. The source obeys
 // at its next comparison, or when it starts.
-func Resync(ctx context.Context, client *kgo.Client, name string, tables []TableName) error {
+func Resync(ctx context.Context, client *kgo.Client, name string, tables []TableName, options ResyncOptions) error {
 	kafka := newCluster(client)
 	if _, err := kafka.ensurePositionTopic(ctx, name); err != nil {
 		return err
@@ -198,9 +239,11 @@ func Resync(ctx context.Context, client *kgo.Client, name string, tables []Table
 	for _, table := range tables {
 		keys = append(keys, resyncKeyPrefix+table.String())
 	}
+	topic := postgres.PositionTopic(name)
+	value, _ := json.Marshal(options) // it has no type that can fail
 	var requests []*kgo.Record
 	for _, key := range keys {
-		requests = append(requests, &kgo.Record{Topic: positionTopic(name), Key: []byte(key), Value: []byte("{}")})
+		requests = append(requests, &kgo.Record{Topic: topic, Key: []byte(key), Value: value})
 	}
-	return admin.TranslateFor(client.ProduceSync(ctx, requests...).FirstErr(), positionTopic(name))
+	return admin.TranslateFor(client.ProduceSync(ctx, requests...).FirstErr(), topic)
 }

@@ -16,6 +16,8 @@ import (
 
 const (
 	commitInterval = 100 * time.Millisecond
+	// copyPollInterval is how often the stream looks for the next piece of a copy.
+	copyPollInterval = 5 * time.Millisecond
 	// idleCommitInterval is how often the position advances without changes, so that WAL is released.
 	idleCommitInterval = 10 * time.Second
 )
@@ -26,18 +28,22 @@ type stream struct {
 	progress    progress
 	replication *replication
 	relations   map[uint32]*streamedRelation // by OID
-	snapshot    *snapshot                    // nil unless one is requested
 	visible     visibility
+
+	reader          *reader // nil unless one runs
+	changedKeyBytes int     // see changedKeyBytesMax
 
 	change   change // with the origin of the current transaction
 	old, new row    // buffers
+	key      []byte // likewise
 
-	isCommitDue     bool // at the end of the current database transaction
+	isSettleDue     bool // at the end of the current database transaction
 	isComparisonDue bool // likewise
 	isAnnounced     bool // the log says that the copies at the start are done
 	isSplit         bool // the current database transaction is in several Kafka transactions
 	lastCommit      time.Time
 	lastCompared    time.Time
+	silence         time.Duration // spent waiting since the last message
 }
 
 // follow streams until an error.
@@ -65,7 +71,7 @@ func (s *session) follow(ctx context.Context) error {
 		relations:   map[uint32]*streamedRelation{},
 		lastCommit:  time.Now(),
 	}
-	defer st.releaseSnapshot()
+	defer st.stopReader()
 	err = st.run(ctx)
 	if _, hasRemedy := errors.AsType[*admin.Error](err); hasRemedy {
 		s.blockedAt = st.change.lsn
@@ -94,20 +100,12 @@ func (s *stream) run(ctx context.Context) error {
 		return err
 	}
 	for ctx.Err() == nil {
-		if err := s.replication.setDeadline(time.Now().Add(commitInterval)); err != nil {
-			return err
+		interval := commitInterval
+		if s.isCopying() {
+			interval = copyPollInterval
 		}
-		for {
-			message, err := s.replication.receive()
-			if err != nil {
-				return fmt.Errorf("read the replication slot %s: %w", s.slot(), err)
-			}
-			if message == nil {
-				break
-			}
-			if err := s.handle(ctx, &cursor{rest: message}); err != nil {
-				return err
-			}
+		if err := s.receiveFor(ctx, interval); err != nil {
+			return err
 		}
 		if err := s.tick(ctx); err != nil {
 			return err
@@ -116,9 +114,45 @@ func (s *stream) run(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// tick runs after each commitInterval.
+func (s *stream) isCopying() bool { return slices.ContainsFunc(s.tables, (*table).isReadyToCopy) }
+
+// receiveFor handles the messages that arrive within an interval.
+func (s *stream) receiveFor(ctx context.Context, interval time.Duration) error {
+	if err := s.replication.setDeadline(time.Now().Add(interval)); err != nil {
+		return err
+	}
+	s.silence += interval
+	for {
+		message, err := s.replication.receive()
+		if err != nil {
+			return fmt.Errorf("read the replication slot %s: %w", s.slot(), err)
+		}
+		if message == nil {
+			return s.checkSilence(ctx)
+		}
+		s.silence = 0
+		if err := s.handle(ctx, &cursor{rest: message}); err != nil {
+			return err
+		}
+	}
+}
+
+// checkSilence fails if the server does not answer the heartbeats, and is not busy with a large
+// transaction of other tables either.
+func (s *stream) checkSilence(ctx context.Context) error {
+	if s.silence < postgres.SilenceMax {
+		return nil
+	}
+	s.silence = 0
+	if !s.Runner.Database.IsServing(ctx, s.replication.conn.PID()) {
+		return postgres.ErrSilent
+	}
+	return nil
+}
+
+// tick runs at least once in each commitInterval.
 func (s *stream) tick(ctx context.Context) error {
-	s.isCommitDue = true
+	s.isSettleDue = true
 	switch {
 	case !s.progress.isInTransaction:
 		return s.settle(ctx)
@@ -130,23 +164,31 @@ func (s *stream) tick(ctx context.Context) error {
 
 // settle commits, copies and compares if that is due. It runs between database transactions.
 func (s *stream) settle(ctx context.Context) error {
-	s.isCommitDue = false
+	s.isSettleDue = false
+	isCopying := s.isCopying()
+	if isCopying || s.reader != nil {
+		if err := s.advanceCopies(ctx); err != nil {
+			return err
+		}
+	}
+	haveCopiesEnded := isCopying && !s.isCopying()
+	isComparisonDue := s.isComparisonDue || haveCopiesEnded || time.Since(s.lastCompared) >= s.VerifyInterval
+	// The short intervals of a copy must not multiply the commits.
+	canWait := isCopying && !isComparisonDue && time.Since(s.lastCommit) < commitInterval && !s.writer.isFilling()
 	isIdleCommitDue := s.position != s.committed && time.Since(s.lastCommit) >= idleCommitInterval
-	if s.writer.isInTransaction() || isIdleCommitDue || s.hasUnsavedTableState() {
+	if !canWait && (s.writer.isInTransaction() || isIdleCommitDue || s.hasUnsavedTableState()) {
 		if err := s.commitAndConfirm(ctx); err != nil {
 			return err
 		}
 	}
 	s.confirm()
-	if time.Since(s.lastCompared) >= s.VerifyInterval || s.isComparisonDue {
-		if err := s.compare(ctx); err != nil {
-			return err
-		}
+	if isComparisonDue {
+		return s.compare(ctx)
 	}
-	return s.copyIfDue(ctx, s.progress.received)
+	return nil
 }
 
-// compare looks for changes of the tables and topics that replication does not send, and starts the
+// compare looks for changes of the tables and topics that replication does not send, and prepares the
 // copies that they need. No Kafka transaction may be open.
 func (s *stream) compare(ctx context.Context) error {
 	if err := s.compareTopics(ctx); err != nil {
@@ -157,9 +199,11 @@ func (s *stream) compare(ctx context.Context) error {
 	}
 	s.lastCompared, s.isComparisonDue = time.Now(), false
 	s.visible = visibility{} // before the transaction IDs wrap around
-	s.requestSnapshot(ctx)
+	if err := s.prepareCopies(ctx); err != nil {
+		return err
+	}
 	s.report()
-	if s.snapshot == nil && !s.isAnnounced {
+	if !s.isCopying() && !s.isAnnounced {
 		s.isAnnounced = true
 		s.Runner.Log.Info("streaming changes", "position", s.position.LSN.String())
 	}
@@ -182,7 +226,7 @@ func (s *stream) split(ctx context.Context) error {
 }
 
 func (s *stream) commitAndConfirm(ctx context.Context) error {
-	hasChanges := s.writer.isInTransaction()
+	hasChanges := s.position.Last != s.committed.Last || s.position.Changes != s.committed.Changes
 	if err := s.commit(ctx); err != nil {
 		return err
 	}
@@ -244,12 +288,6 @@ func (s *stream) handleKeepalive(m *cursor) error {
 
 func (s *stream) handleBegin(ctx context.Context, m *cursor) error {
 	s.change.origin = origin{lsn: m.lsn(), time: m.time(), xid: m.uint32()}
-	if err := s.awaitSnapshotOrder(ctx, s.change.lsn); err != nil {
-		return err
-	}
-	if err := s.copyIfDue(ctx, s.change.lsn); err != nil {
-		return err
-	}
 	if s.change.lsn == s.blockedAt && s.writer.isInTransaction() {
 		// This transaction may fail again, which must not hold back the earlier ones.
 		if err := s.commitAndConfirm(ctx); err != nil {
@@ -275,7 +313,7 @@ func (s *stream) handleCommit(ctx context.Context, m *cursor) error {
 		return err
 	}
 	// Committing early leaves room for the next database transaction to stay whole.
-	if s.isCommitDue || s.writer.transactionBytes >= transactionBytesMax/4 {
+	if s.isSettleDue || s.writer.isFilling() {
 		return s.settle(ctx)
 	}
 	return nil

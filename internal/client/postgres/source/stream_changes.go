@@ -87,6 +87,7 @@ func (s *stream) writeRow(ctx context.Context, to *target, op operation, before,
 	c := &s.change
 	c.op = op
 	c.before, c.after = before, after
+	s.rememberKey(to, after)
 	return s.writer.writeChange(ctx, to.table, to.encoder, c, after, false /* isTombstone */)
 }
 
@@ -94,6 +95,7 @@ func (s *stream) writeDeletion(ctx context.Context, to *target, before row) erro
 	c := &s.change
 	c.op = opDelete
 	c.before, c.after = before, nil
+	s.rememberKey(to, before)
 	if s.Encoding == Debezium {
 		if err := s.writer.writeChange(ctx, to.table, to.encoder, c, before, false /* isTombstone */); err != nil {
 			return err
@@ -131,9 +133,9 @@ func (s *stream) truncate(ctx context.Context, m *cursor) error {
 	if err := commit(ctx); err != nil {
 		return err
 	}
-	truncation := change{op: opTruncate, origin: s.change.origin}
 	for _, t := range tables {
-		if err := s.emptyTopic(ctx, deletion{table: t, change: truncation, commit: s.split}); err != nil {
+		s.discardRanges(t)
+		if err := s.emptyTopic(ctx, t); err != nil {
 			return err
 		}
 	}

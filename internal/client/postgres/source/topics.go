@@ -18,12 +18,14 @@ func (s *session) openTopic(ctx context.Context, t *table) error {
 	if t.output != nil {
 		return nil
 	}
-	topic, err := s.kafka.ensure(ctx, t.topic, s.Partitions, requiredConfigs())
+	topic, err := s.kafka.ensure(ctx, t.topic, s.Partitions, tableConfigs())
 	if err != nil {
 		return err
 	}
 	if topic.id != t.TopicID {
-		s.requestCopy(t, "its topic was deleted, or is a mirror's copy")
+		if t.TopicID != "" {
+			s.requestCopy(t, "its topic was deleted, or is a mirror's copy")
+		}
 		t.TopicID = topic.id
 		t.VerifiedStarts, t.VerifiedEnds = topic.starts, topic.ends
 		t.hasUnsavedState = true
@@ -60,7 +62,7 @@ func (s *session) compareTopics(ctx context.Context) error {
 	if state.id != s.stateOutput.id || state.ends[0] > s.stateOutput.ends[0] {
 		return errStateChanged
 	}
-	findings := state.checkConfigs()
+	findings := state.requireConfigs(baseConfigs())
 	for _, t := range tables {
 		topic := topics[t.topic]
 		if !t.output.matches(topic) {
@@ -105,10 +107,11 @@ func (s *session) compareRecords(ctx context.Context, t *table, topic *topicInfo
 	isOwnHeader := func(h moldau.Header) bool { return string(h.Key) == postgres.PositionHeader }
 	for p, verifiedEnd := range t.VerifiedEnds {
 		start, end := topic.starts[p], topic.ends[p]
-		if start > t.VerifiedStarts[p] || end < verifiedEnd {
+		isTrimmed := start > t.VerifiedStarts[p] && !topic.hasRetention()
+		if isTrimmed || end < verifiedEnd {
 			s.warn(t, fmt.Sprintf("records were deleted from partition %d of its topic", p))
 		} else if end > t.output.ends[p] {
-			unverified := admin.OffsetRange{Start: verifiedEnd, End: end}
+			unverified := admin.OffsetRange{Start: max(verifiedEnd, start), End: end}
 			err := s.kafka.admin.ReadCommittedRecords(ctx, t.topic, int32(p), unverified, func(r admin.Record) bool {
 				isOwn := slices.ContainsFunc(r.Headers, isOwnHeader)
 				if !isOwn {

@@ -158,26 +158,34 @@ func (w *writer) writeChange(ctx context.Context, t *table, e *encoder, c *chang
 			Err:  errRowTooLarge,
 		}
 	}
-	return w.writeWithHeaders(ctx, t, record, c.op, c.origin)
+	return w.writeWithHeaders(ctx, t, record, c)
 }
 
-// writeTombstone deletes a key that was read from a partition. c has the operation and its origin.
-func (w *writer) writeTombstone(ctx context.Context, t *table, partition int32, key string, c *change) error {
-	record := w.pool.Get().(*kgo.Record)
-	record.Key = append(record.Key[:0], key...)
-	record.Value = nil
-	record.Partition = partition
-	return w.writeWithHeaders(ctx, t, record, c.op, c.origin)
+// writeTombstones deletes keys that were read from a partition. c has the operation and its origin.
+func (w *writer) writeTombstones(ctx context.Context, t *table, partition int32, keys keySet, c *change) error {
+	for key := range keys {
+		record := w.pool.Get().(*kgo.Record)
+		record.Key = append(record.Key[:0], key...)
+		record.Value = nil
+		record.Partition = partition
+		if err := w.writeWithHeaders(ctx, t, record, c); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
-func (w *writer) writeWithHeaders(ctx context.Context, t *table, record *kgo.Record, op operation, from origin) error {
-	if w.lsnText == "" || from.lsn != w.lsn {
-		w.lsn, w.lsnText = from.lsn, from.lsn.String()+":"
+func (w *writer) writeWithHeaders(ctx context.Context, t *table, record *kgo.Record, c *change) error {
+	if w.lsnText == "" || c.lsn != w.lsn {
+		w.lsn, w.lsnText = c.lsn, c.lsn.String()+":"
 	}
 	headers := record.Headers
-	headers[0].Value = append(headers[0].Value[:0], byte(op))
-	headers[1].Value = strconv.AppendInt(append(headers[1].Value[:0], w.lsnText...), from.index, 10)
-	record.Timestamp = from.time
+	headers[0].Value = append(headers[0].Value[:0], byte(c.op))
+	headers[1].Value = strconv.AppendInt(append(headers[1].Value[:0], w.lsnText...), c.index, 10)
+	if c.since != nil {
+		record.Headers = append(headers, kgo.RecordHeader{Key: postgres.SinceHeader, Value: c.since[record.Partition]})
+	}
+	record.Timestamp = c.time
 	t.rows++
 	return w.write(ctx, t.output, record)
 }
@@ -236,6 +244,8 @@ func (w *writer) flush(ctx context.Context) error {
 func (w *writer) isInTransaction() bool { return !w.began.IsZero() }
 
 func (w *writer) isFull() bool { return w.transactionBytes >= transactionBytesMax }
+
+func (w *writer) isFilling() bool { return w.transactionBytes >= transactionBytesMax/4 }
 
 func (w *writer) isOlderThan(age time.Duration) bool {
 	return w.isInTransaction() && time.Since(w.began) >= age

@@ -1,8 +1,8 @@
-"""Runs the whole migration history of a public application, and prints the tables that it has had.
+"""Runs the whole migration history of a public application.
 
-Usage: migrate.py litellm|wagtail URL [PUBLICATION]
+Usage: migrate.py litellm|wagtail URL PUBLICATION
 
-With a publication, it gives each table a row, updates the rows after each migration, and waits
+It gives each table a row, updates the rows after each migration, and waits
 until the new tables are published.
 """
 import importlib.util
@@ -13,7 +13,7 @@ import time
 
 import psycopg
 
-application, url, *publication = sys.argv[1:]
+application, url, publication = sys.argv[1:]
 db = psycopg.connect(url, autocommit=True)
 
 # All numbers and texts of an inserted row have this value, so that its foreign keys hold.
@@ -75,7 +75,7 @@ def wagtail():
 def await_publication(tables):
     query = "SELECT tablename FROM pg_publication_tables WHERE pubname = %s"
     deadline = time.time() + 120
-    while missing := set(tables) - {name for name, in db.execute(query, publication)}:
+    while missing := set(tables) - {name for name, in db.execute(query, [publication])}:
         assert time.time() < deadline, f"{missing} are not published"
         time.sleep(0.1)
 
@@ -97,7 +97,6 @@ def delete_rows(tables):
             db.execute(rf"DELETE FROM {table} t WHERE t::text ~ '[(,]{MARK}'")
 
 
-all_tables = set()
 tables = {}
 migrations = without_rows = 0
 for migrate in {"litellm": litellm, "wagtail": wagtail}[application]():
@@ -109,9 +108,6 @@ for migrate in {"litellm": litellm, "wagtail": wagtail}[application]():
         delete_rows(tables)
         migrate()
     tables = dict(db.execute(TABLES).fetchall())
-    all_tables.update(tables)
-    if publication:
-        await_publication(tables)
-        write_rows(tables)
-print(",".join(sorted(all_tables)))
+    await_publication(tables)
+    write_rows(tables)
 print(f"{migrations} migrations, of which {without_rows} ran without the made-up rows")
