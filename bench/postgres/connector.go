@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -31,16 +32,19 @@ type source struct {
 }
 
 func (s *source) start(ctx context.Context, table string) (_ *subject.Process, err error) {
-	dsnFile := filepath.Join(s.dir, "dsn")
-	if err := os.WriteFile(dsnFile, []byte(s.url), 0o600); err != nil {
-		return nil, err
-	}
-	command := exec.CommandContext(ctx, s.flags.Moldau, "pg", "source", table, "-b", s.broker,
-		"--dsn-file", dsnFile, "--tables", "public."+table, "--envelope", "debezium")
-	command.Stderr = s.progress
-	s.process, err = subject.Run(command)
+	s.process, err = s.startConnector(ctx, s.flags.Moldau, "source", table, "--tables", table, "--envelope", "debezium")
 	return s.process, err
 }
+
+// startConnector runs `moldau pg` with the benchmark's broker and database, until ctx ends.
+func (b *bench) startConnector(ctx context.Context, binary string, args ...string) (*subject.Process, error) {
+	args = slices.Concat([]string{"pg"}, args, []string{"-b", b.broker, "--dsn-file", b.dsnFile()})
+	command := exec.CommandContext(ctx, binary, args...)
+	command.Stderr = b.progress
+	return subject.Run(command)
+}
+
+func (b *bench) dsnFile() string { return filepath.Join(b.dir, "dsn") }
 
 func (s *source) stop(context.Context, string) error {
 	s.process.Stop()

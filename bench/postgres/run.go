@@ -29,7 +29,10 @@ the commit until a read_committed consumer has the record.
 Debezium is first warmed up with all three workloads at a third of their size, in the same JVM. Last,
 Moldau's source follows one transaction of five times -rows rows.
 
-It needs Debian's PostgreSQL, java and mvn.
+With -baseline, it compares two builds of Moldau instead: the rate of a copy, the delay of another table
+during it, and what a source and a sink of 200 idle tables cost the database.
+
+It needs Debian's PostgreSQL, and java and mvn for Debezium.
 
 Usage:
   bench postgres [flags]
@@ -37,6 +40,7 @@ Usage:
 Examples:
   go run ./bench postgres -reps 1
   go run ./bench postgres -quick -only moldau
+  go run ./bench postgres -reps 1 -baseline /usr/local/bin/moldau
 `
 
 const (
@@ -51,6 +55,8 @@ func Run(args []string, stdout, stderr io.Writer) int {
 	size := workload{}
 	flags.IntVar(&size.rows, "rows", 1_000_000, "rows of the first copy, and changes of the backlog")
 	flags.DurationVar(&size.duration, "duration", 10*time.Second, "time for which the latency is measured")
+	flags.DurationVar(&size.idle, "idle", time.Minute, "time for which the idle tables are measured")
+	baseline := flags.String("baseline", "", "path of another Moldau binary, to compare with")
 	isValid := func() bool { return size.rows >= 3 && size.duration >= time.Second }
 	code, ok := flags.ParseArgs(args, stdout, stderr, "-rows must be at least 3, and -duration 1s", isValid)
 	if !ok {
@@ -58,11 +64,11 @@ func Run(args []string, stdout, stderr io.Writer) int {
 	}
 	if flags.Quick {
 		flags.Reps = 1
-		size = workload{rows: 30_000, duration: 2 * time.Second}
+		size = workload{rows: 30_000, duration: 2 * time.Second, idle: 10 * time.Second}
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	b := &bench{flags: flags, progress: stderr}
+	b := &bench{flags: flags, baseline: *baseline, progress: stderr}
 	metrics, err := b.run(ctx, size)
 	return flags.PrintResult(metrics, err, stdout, stderr)
 }
@@ -70,6 +76,7 @@ func Run(args []string, stdout, stderr io.Writer) int {
 // bench holds what both connectors share, and their results.
 type bench struct {
 	flags    *subject.Flags
+	baseline string
 	progress io.Writer
 	dir      string
 	broker   string // host:port
@@ -109,7 +116,13 @@ func (b *bench) run(ctx context.Context, size workload) (_ *subject.Metrics, err
 		return nil, err
 	}
 	defer b.conn.Close(ctx)
+	if err := os.WriteFile(b.dsnFile(), []byte(b.url), 0o600); err != nil {
+		return nil, err
+	}
 
+	if b.baseline != "" {
+		return b.compareBuilds(ctx, size)
+	}
 	for name := range strings.SplitSeq(b.flags.Only, ",") {
 		if err := b.measureConnector(ctx, name, size); err != nil {
 			return nil, fmt.Errorf("%s: %w", name, err)

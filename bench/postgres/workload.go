@@ -25,8 +25,8 @@ const (
 )
 
 type workload struct {
-	rows     int
-	duration time.Duration
+	rows           int
+	duration, idle time.Duration
 }
 
 type cost struct {
