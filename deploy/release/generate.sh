@@ -8,5 +8,7 @@ mkdir -p "$dir/completions"
 for shell in bash zsh fish; do
   go run -trimpath ./cmd/moldau completion $shell >"$dir/completions/moldau.$shell"
 done
-sed 's|/usr/local/bin/|/usr/bin/|; /^# Install as/d' deploy/systemd/moldau.service >"$dir/moldau.service"
+for unit in moldau.service moldau-connector@.service; do
+  sed 's|/usr/local/bin/|/usr/bin/|; /^# Install as/d' "deploy/systemd/$unit" >"$dir/$unit"
+done
 deploy/release/licenses.sh linux darwin windows >"$dir/THIRD_PARTY_LICENSES"

@@ -65,6 +65,16 @@ schemaRegistry:
 rest:
   enabled: false
 
+# PostgreSQL and Iceberg connectors, each as a Deployment; see docs/develop/postgres/deployment.md.
+# - name: shop
+#   type: pg-source # or pg-sink, or iceberg-sink
+#   args: [--tables=public.*]
+#   secretName: shop # with the key dsn for PostgreSQL, and password for username
+#   username: source # the SCRAM user, if security.secretName is set
+#   replicas: 1 # more stand by
+#   # Also: resources, env, envFrom, serviceAccountName, extraVolumes and extraVolumeMounts.
+connectors: []
+
 # The Service through which clients in Kubernetes bootstrap.
 service:
   labels: {}

@@ -46,6 +46,11 @@ func TestChartRejectsMistakes(t *testing.T) {
 		"external: {type: LoadBalancer, host: a, allowUnauthenticated: true}": "must contain {index}",
 		"{security: {secretName: a}, serviceMonitor: {enabled: true}}":        "serviceMonitor.secretName",
 
+		"connectors: [{name: a, type: pg-sink, args: []}]": "the key dsn",
+		"connectors: [{name: a, type: source, args: []}]":  "type",
+
+		"{security: {secretName: a}, connectors: [{name: a, type: iceberg-sink, args: []}]}": "needs username",
+
 		"config: {node: {id: 7}}":                          "derives node.id",
 		"config: {log.dirs: /data}":                        "below /var/lib/moldau",
 		"config: {log.dirs: /var/lib/moldau/../data}":      "below /var/lib/moldau",
@@ -114,6 +119,7 @@ func TestChartRendersValues(t *testing.T) {
 		{values: "config: {super.users: ['User:a', 'User:b']}", want: "super.users=User:a;User:b"},
 		{values: "config: {auto.create.topics.enable: false}", want: "auto.create.topics.enable=false"},
 		{values: "config: {moldau: {ready: {dns: {name: a}}}}", want: "dns.name=a", unwanted: "dns.name=moldau"},
+		{values: "connectors: [{name: a, type: iceberg-sink, args: [], replicas: 0}]", want: "\n  replicas: 0\n"},
 		{values: "voters: 3", want: "min.insync.replicas=2"},
 		{values: "config: {moldau.ready.dns.name: null}", unwanted: "moldau.ready.dns.name"},
 		{values: "config: {ssl.key.password: '${file:/a:b}'}", want: "ssl.key.password=${file:/a:b}"},

@@ -135,7 +135,7 @@ for o in yaml.safe_load_all(open(sys.argv[1])):
 // no schema for a ServiceMonitor.
 func validateManifests(t *testing.T, manifests string) string {
 	documents := slices.DeleteFunc(strings.Split(manifests, "\n---\n"), func(document string) bool {
-		return strings.Contains(document, "kind: ServiceMonitor")
+		return strings.Contains(document, "apiVersion: monitoring.coreos.com")
 	})
 	file := filepath.Join(t.TempDir(), "manifests.yaml")
 	must(t, os.WriteFile(file, []byte(strings.Join(documents, "\n---\n")), 0o600))
@@ -230,17 +230,18 @@ func TestSystemdUnit(t *testing.T) {
 	if _, err := exec.LookPath("systemd-analyze"); err != nil {
 		peers.SkipOrFail(t, err)
 	}
-	text, err := os.ReadFile(repositoryFile(t, "deploy/systemd/moldau.service"))
-	must(t, err)
-	if strings.Contains(string(text), "RestartPreventExitStatus") {
-		t.Error("a Go program that panics exits with 2, like one with an invalid configuration, and must be restarted")
-	}
-	unit := filepath.Join(t.TempDir(), "moldau.service") // verify requires that the program exists
-	must(t, os.WriteFile(unit,
-		[]byte(strings.Replace(string(text), "/usr/local/bin/moldau", subject.NewCommand(t, t.Context()).Path, 1)),
-		0o644))
-	if out, err := exec.Command("systemd-analyze", "verify", unit).CombinedOutput(); err != nil ||
-		strings.Contains(string(out), "moldau.service") {
-		t.Errorf("%v\n%s", err, out)
+	for _, name := range []string{"moldau.service", "moldau-connector@.service"} {
+		text, err := os.ReadFile(repositoryFile(t, "deploy/systemd/"+name))
+		must(t, err)
+		if strings.Contains(string(text), "RestartPreventExitStatus") {
+			t.Error("a Go program that panics exits with 2, like one with an invalid configuration, and must be restarted")
+		}
+		unit := filepath.Join(t.TempDir(), name)
+		program := subject.NewCommand(t, t.Context()).Path // verify requires that it exists
+		must(t, os.WriteFile(unit, []byte(strings.Replace(string(text), "/usr/local/bin/moldau", program, 1)), 0o644))
+		out, err := exec.Command("systemd-analyze", "verify", unit).CombinedOutput()
+		if err != nil || strings.Contains(string(out), "moldau") {
+			t.Errorf("%v\n%s", err, out)
+		}
 	}
 }

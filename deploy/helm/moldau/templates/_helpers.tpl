@@ -35,6 +35,12 @@ app.kubernetes.io/name: moldau-check-scale
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
+{{/* The labels of all connectors' pods. */}}
+{{- define "moldau.connectorSelector" -}}
+app.kubernetes.io/name: moldau-connector
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
 {{- define "moldau.hookAnnotations" -}}
 helm.sh/hook: pre-upgrade,pre-rollback
 helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded

@@ -41,6 +41,12 @@ spec:
         - podSelector:
             matchLabels: {{- include "moldau.checkSelector" $ | nindent 14 }}
         {{- with .administrators }}{{ toYaml . | nindent 8 }}{{ end }}
+    {{- if $.Values.connectors }}
+    - ports: [{port: 9092}, {port: 8081}]
+      from:
+        - podSelector:
+            matchLabels: {{- include "moldau.connectorSelector" $ | nindent 14 }}
+    {{- end }}
     {{- /* A rule with an empty list of peers would admit everybody. */}}
     {{- with .clients }}
     - ports:

@@ -55,3 +55,17 @@ extraVolumes: [{name: extra, secret: {secretName: my-volume}}]
 extraVolumeMounts: [{name: extra, mountPath: /my-mount}]
 extraInitContainers: [{name: my-init, image: busybox}]
 extraContainers: [{name: my-sidecar, image: busybox}]
+connectors:
+  - {name: web_shop, type: pg-source, args: [--tables=my-tables, --partitions, 3], secretName: my-dsn, username: my-source}
+  - name: lake
+    type: iceberg-sink
+    args: [--topics=my-topics]
+    secretName: my-lake-login
+    username: my-lake-user
+    replicas: 2
+    resources: {limits: {memory: 2Gi}}
+    env: [{name: AWS_REGION, value: my-region}]
+    envFrom: [{secretRef: {name: my-lake-keys}}]
+    serviceAccountName: my-lake-account
+    extraVolumes: [{name: lake, persistentVolumeClaim: {claimName: my-warehouse}}]
+    extraVolumeMounts: [{name: lake, mountPath: /my-lake-path}]
