@@ -67,7 +67,7 @@ nfpms:
       - {src: bin/generated/moldau-connector@.service, dst: /usr/lib/systemd/system/moldau-connector@.service}
       - dst: /etc/moldau/connectors
         type: dir
-        file_info: {group: moldau, mode: 0750} # It holds passwords.
+        file_info: {group: moldau-connector, mode: 0750} # It holds passwords.
       - {src: bin/generated/completions/moldau.bash, dst: /usr/share/bash-completion/completions/moldau}
       - {src: bin/generated/completions/moldau.fish, dst: /usr/share/fish/vendor_completions.d/moldau.fish}
       - {src: bin/generated/completions/moldau.zsh, dst: /usr/share/zsh/vendor-completions/_moldau, packager: deb}

@@ -82,7 +82,7 @@ func (c *cli) printFindings(findings postgres.Findings) error {
 		}
 	})
 	if err == nil && findings.Err() != nil {
-		return errors.New("the connector cannot start until these problems are fixed")
+		return errors.New("some preconditions do not hold; fix the problems above")
 	}
 	return err
 }

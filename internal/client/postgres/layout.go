@@ -21,6 +21,8 @@ type Layout struct {
 	// An empty table needs no earlier record. It is nil if that is unknown.
 	CopyStarts []int64 `json:"copyStarts,omitempty"`
 	TopicID    string  `json:"topicId,omitempty"`
+	// IsDropped says that the source no longer has the table under this name, or no longer follows it.
+	IsDropped bool `json:"isDropped,omitempty"`
 }
 
 // A LayoutColumn is a column for which the records have a field. The types are in SQL.

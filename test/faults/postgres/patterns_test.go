@@ -28,8 +28,9 @@ func TestPipelineFollowsAWholeDatabase(t *testing.T) {
 	to.awaitStatus(1, "the key is now (v)")
 	from.applyRemedies(to)
 	to.await("SELECT id, v FROM t ORDER BY v", "1|a\n1|b")
+	to.exec("DROP SCHEMA tenant CASCADE")
 	from.awaitStatus(0)
-	to.awaitStatus(0)
+	to.awaitStatus(0, "dropped")
 	if log := source.output.String() + sink.output.String(); strings.Contains(log, "tmp_1") {
 		t.Error("an excluded table is mentioned")
 	}
@@ -75,6 +76,40 @@ func TestSourceKeepsExclusionsOfAMatchedTableThatIsRenamed(t *testing.T) {
 	r.stream("*", "--exclude-columns", "a.n", "--verify-interval", "1h")
 	r.exec("ALTER TABLE a RENAME TO b; ALTER TABLE b RENAME n TO m; INSERT INTO b VALUES (2, 2); DELETE FROM b WHERE id = 2")
 	r.awaitRecords("b", `c {"id":2} {"id":2}`, `d {"id":2}`, `r {"id":1} {"id":1}`)
+}
+
+func TestSourceKeepsExclusionsInCopiesOfATable(t *testing.T) {
+	t.Parallel()
+	r := withSource(newRig(t), `CREATE TABLE users (id int PRIMARY KEY, name text, age int);
+		CREATE TABLE admins (PRIMARY KEY (id)) INHERITS (users); INSERT INTO admins VALUES (1, 'a', 2)`)
+	r.launch("*", "--exclude-tables", "admin").awaitStop("public.admin does not exist")
+	r.stream("*", "--exclude-columns", "users.name")
+	r.exec(`CREATE TABLE users_new (id int PRIMARY KEY, name text); INSERT INTO users_new VALUES (1, 'a');
+		CREATE TABLE tags (id int PRIMARY KEY, name text); INSERT INTO tags VALUES (1, 'a')`)
+	r.awaitRecords("admins", `r {"id":1} {"id":1,"age":2}`)
+	r.awaitRecords("users_new", `r {"id":1} {"id":1}`)
+	r.awaitRecords("tags", `r {"id":1} {"id":1,"name":"a"}`)
+}
+
+func TestSourceSkipsMatchedTablesWithoutAnAlarm(t *testing.T) {
+	t.Parallel()
+	r := withSource(newRig(t), plainTable)
+	r.stream("*")
+	r.exec(`CREATE TABLE parent (LIKE a INCLUDING ALL) PARTITION BY LIST (id); ALTER TABLE parent ATTACH PARTITION a DEFAULT;
+		CREATE DOMAIN positive AS int CHECK (VALUE > 0); CREATE TABLE paths (path positive[] PRIMARY KEY)`)
+	r.awaitEqual("parent")
+	r.awaitStatus(0, "with a domain, and it is skipped")
+}
+
+func TestSourcePublishesLaterTablesAfterTheSQLOfItsCheck(t *testing.T) {
+	t.Parallel()
+	r := withSource(newRig(t), plainTable)
+	r.useOrdinaryRole()
+	r.exec("ALTER TABLE a OWNER TO " + r.name)
+	r.exec(r.checkFails("*", "does not own the publication"))
+	r.stream("*")
+	r.exec("CREATE TABLE b (id int PRIMARY KEY); INSERT INTO b VALUES (1); ALTER TABLE b OWNER TO " + r.name)
+	r.awaitEqual("b")
 }
 
 func TestSinkPatternLeavesTheCatalogAlone(t *testing.T) {

@@ -178,7 +178,9 @@ func TestSourceCopyWaitsForAnUnpublishedChange(t *testing.T) {
 	r.stream("b").stop()
 	open := r.connect()
 	open("BEGIN; UPDATE a SET n = 2")
-	r.launch("a,b").awaitOutput("the copy waits for open transactions")
+	r.exec("CREATE TABLE c (id int PRIMARY KEY); INSERT INTO c SELECT generate_series(1, 100); ANALYZE c")
+	r.launch("a,b,c").awaitOutput("the copy waits for open transactions")
+	r.awaitEqual("c")
 	open("COMMIT")
 	r.awaitRecords("a", `r {"id":1} {"id":1,"n":2}`)
 }

@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -87,6 +88,21 @@ func (s *session) readLayouts(ctx context.Context, name string, log *layoutLog) 
 // canCreate reports whether the feed's table is missing, and is the sink's to create.
 func (s *session) canCreate(f *feed) bool {
 	return s.options.AlterTables && f.table == nil && len(f.positions) == 0 && f.source() != ""
+}
+
+// explainAbsence returns the state of a matched table that is missing for a good reason, or "".
+func (s *session) explainAbsence(ctx context.Context, f *feed) string {
+	const layoutDelayMax = 15 * time.Second // a source creates the topic first
+	if f.table != nil || !f.isMatched || !s.options.AlterTables || f.source() == "" {
+		return ""
+	}
+	switch layout, _ := s.layoutOf(ctx, f); { // createTable reports the error
+	case layout == nil && time.Since(f.added) < layoutDelayMax:
+		return "new"
+	case layout != nil && layout.IsDropped:
+		return "dropped"
+	}
+	return ""
 }
 
 // createTable creates the feed's table with its offsets, and checks it. The offsets skip the records
@@ -200,7 +216,8 @@ func (s *session) followLayout(ctx context.Context, f *feed) (postgres.Findings,
 		return postgres.Findings{{
 			Problem: fmt.Sprintf("%s differs from its source, where %s", f.table.name, conflict),
 			SQL:     fmt.Sprintf("DROP TABLE %s; %s", f.table.name, s.deletePositions(f)),
-			Remedy:  "That creates and fills it again. To keep its indexes, run the source's migration on it instead.",
+			Remedy: "That creates and fills it again, so first run any resync that the source's status names. " +
+				"To keep its indexes, run the source's migration on it instead.",
 		}}, nil
 	}
 	added, err := s.defineColumns(ctx, missing)

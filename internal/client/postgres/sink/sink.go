@@ -122,6 +122,8 @@ type feed struct {
 	Route
 	index           int
 	isMatched       bool             // by a pattern
+	added           time.Time        // when the pattern matched
+	absence         string           // see explainAbsence
 	layout          *postgres.Layout // of the source's table; nil unless it is needed and known
 	tableVersion    string           // at its last inspection
 	nextInspection  time.Time        // of its table, unless there is a reason
@@ -414,7 +416,7 @@ func (s *session) listFeeds() {
 func (s *session) report(f *feed, o outcome) {
 	s.mu.Lock()
 	t := &s.mu.tables[f.index]
-	isNewProblem := f.problem != "" && f.problem != t.Error
+	isNewProblem := f.problem != "" && f.problem != t.Error && f.absence == ""
 	if f.table != nil {
 		t.Table = f.table.name
 		t.State = f.table.mode() // "upsert" with a primary key, and otherwise "append"
@@ -423,6 +425,9 @@ func (s *session) report(f *feed, o outcome) {
 		t.State = "waiting"
 	}
 	t.Error = f.problem
+	if f.absence != "" {
+		t.State, t.Error = f.absence, ""
+	}
 	t.Rows += o.rows
 	t.DeadLetters += o.deadLetters
 	t.Lag = new(f.lag())

@@ -3,14 +3,12 @@ package sink
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
-
-	"math/rand/v2"
-
 	"github.com/jackc/pgx/v5"
+	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/moldau/moldau/internal/client/connector"
 )
@@ -32,7 +30,9 @@ func (s *session) discoverTopics(ctx context.Context) error {
 		if s.feedsByTopic[topic] != nil || slices.ContainsFunc(reserved, isReserved) {
 			continue
 		}
-		s.addFeed(route).isMatched = true
+		f := s.addFeed(route)
+		f.isMatched = true
+		f.added = time.Now()
 	}
 	return nil
 }

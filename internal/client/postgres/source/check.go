@@ -216,6 +216,11 @@ func (in *inspection) checkTables(ctx context.Context) error {
 		if t.current, err = in.readDefinition(ctx, in.db, t); err != nil {
 			return err
 		}
+	}
+	for _, t := range in.tables {
+		if err := in.inheritExclusions(ctx, t); err != nil {
+			return err
+		}
 		t.findings = in.checkTable(t, t.current, p)
 		if t.current != nil && in.isListed(t.Name) {
 			in.checkExcluded(t)
@@ -223,7 +228,7 @@ func (in *inspection) checkTables(ctx context.Context) error {
 		in.keepFirstChanges(t)
 	}
 	in.checkPatterns()
-	return nil
+	return in.checkExcludedTables(ctx)
 }
 
 // keepFirstChanges has the changes of a matched table that appears later written from its publication

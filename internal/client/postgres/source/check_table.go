@@ -127,6 +127,9 @@ func (d *definition) checkKey() postgres.Findings {
 	case slices.ContainsFunc(d.keyColumns(), column.isLeftOut):
 		return postgres.Findings{problem("choose a key whose columns are all copied",
 			"the key of %s has a column that is generated or left out", d.Name)}
+	case slices.ContainsFunc(d.keyColumns(), func(c column) bool { return c.HasInnerDomain }):
+		return postgres.Findings{problem("use the domain's base type there",
+			"the key of %s has an array, a range or a composite type with a domain", d.Name)}
 	}
 	return nil
 }

@@ -84,6 +84,9 @@ func (s *session) compareTables(ctx context.Context, mayHaveChanged func(*table)
 			t.current = current
 			t.copyAfter = 0
 		}
+		if err := s.inheritExclusions(ctx, t); err != nil {
+			return err
+		}
 		if err := s.compareTable(ctx, t, p); err != nil {
 			return err
 		}
@@ -98,6 +101,10 @@ func (s *session) compareTables(ctx context.Context, mayHaveChanged func(*table)
 
 func (s *session) compareTable(ctx context.Context, t *table, p publication) error {
 	known, next := &t.Definition, t.current
+	if next == nil && t.Layout.Topic != "" && !t.Layout.IsDropped {
+		t.Layout.IsDropped = true
+		t.hasUnsavedState = true
+	}
 	switch {
 	case next == nil && (t.Phase != phaseResyncing || t.Copy != nil || t.SkipsCopy):
 		// When it appears, its topic gets all changes from when it is published, and a copy.
@@ -150,6 +157,7 @@ func (s *session) setDefinition(ctx context.Context, t *table, d *definition) er
 	}
 	t.Definition = *d
 	t.Layout.Topic = t.topic
+	t.Layout.IsDropped = false
 	t.Layout.Key = namesOf(d.keyColumns())
 	t.Layout.Columns = nil
 	for _, f := range fields {

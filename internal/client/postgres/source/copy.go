@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/jackc/pglogrepl"
-
 	"github.com/jackc/pgx/v5"
 
 	"github.com/moldau/moldau/internal/client/admin"
@@ -42,8 +41,9 @@ type tableCopy struct {
 	// IsRead says that only the tombstones remain.
 	IsRead bool `json:"isRead,omitempty"`
 
-	changedKeys  keySet // as in the records
-	rowsEstimate int64  // of the whole table
+	changedKeys  keySet           // as in the records
+	writers      openWritersError // zero unless the copy waits at step 2
+	rowsEstimate int64            // of the whole table
 	timeLeft     time.Duration
 	tombstones   int64
 }
@@ -195,6 +195,7 @@ func (s *stream) forgetKeys() {
 	for _, t := range s.tables {
 		if t.Copy != nil {
 			t.Copy.changedKeys = nil
+			t.Copy.writers = openWritersError{}
 		}
 	}
 }

@@ -64,6 +64,7 @@ func (s *stream) advanceCopies(ctx context.Context) error {
 	if !s.hasReached(r.next.after) {
 		return nil
 	}
+	r.copy.writers = openWritersError{}
 	err := r.next.write()
 	r.next = nil
 	if errors.Is(err, errRowTooLarge) {
@@ -80,9 +81,16 @@ func (r *reader) isOutdated() bool {
 }
 
 func (s *stream) handleEndOfReader(ctx context.Context, r *reader) error {
+	writers, hasWriters := errors.AsType[openWritersError](r.err)
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
+	case hasWriters:
+		if r.copy.writers.pids == nil {
+			s.Runner.Log.Info(writers.Error(), "table", r.table.Name.String())
+		}
+		r.copy.writers = writers
+		s.report()
 	case errors.Is(r.err, errAltered):
 		s.isComparisonDue = true
 	case r.err != nil:
@@ -98,7 +106,7 @@ func (s *stream) handleEndOfReader(ctx context.Context, r *reader) error {
 }
 
 // startReader continues the copy with the fewest rows left, so that a small table does not wait for
-// a large one.
+// a large one. Those that wait for writers come last, and take turns.
 func (s *stream) startReader(ctx context.Context) (err error) {
 	tables := s.tablesWhere(func(t *table) bool { return t.Copy != nil && t.isReadyToCopy() })
 	if len(tables) == 0 {
@@ -110,7 +118,9 @@ func (s *stream) startReader(ctx context.Context) (err error) {
 		}
 	}
 	rowsLeft := func(t *table) int64 { return t.Copy.rowsEstimate - t.Copy.Rows }
-	t := slices.MinFunc(tables, func(a, b *table) int { return cmp.Compare(rowsLeft(a), rowsLeft(b)) })
+	t := slices.MinFunc(tables, func(a, b *table) int {
+		return cmp.Or(a.Copy.writers.seen.Compare(b.Copy.writers.seen), cmp.Compare(rowsLeft(a), rowsLeft(b)))
+	})
 	r := &reader{table: t, copy: t.Copy, pieces: make(chan *piece, 1)}
 	var read readFunc
 	if t.Copy.IsRead {
@@ -189,13 +199,16 @@ func (s *stream) readRanges(ctx context.Context, t *table) (readFunc, error) {
 	}
 	scan := &tableScan{
 		source:     s.Source,
-		table:      &table{Name: t.Name, FormerNames: slices.Clone(t.FormerNames), Definition: *d},
+		table:      &table{Name: t.Name, Origins: slices.Clone(t.Origins), Definition: *d},
 		fields:     e.fields,
 		keyIndexes: e.keyIndexes,
 		lastKey:    c.LastKey,
+		awaited:    c.writers.transactions,
 	}
 	log := s.Runner.Log.With("table", t.Name.String(), "rows_estimate", c.rowsEstimate)
-	log.Info("copying the table", "rows", c.Rows)
+	if scan.awaited == nil {
+		log.Info("copying the table", "rows", c.Rows)
+	}
 	began, rowsBefore := time.Now(), c.Rows
 	logged := began
 	write := func(rows *rowRange) error {

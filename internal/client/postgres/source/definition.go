@@ -72,6 +72,9 @@ type column struct {
 	// These describe the types within Type, at any depth. Altering one changes the text of stored values.
 	EnumLabels  map[string]string `json:"enumLabels,omitempty"` // by OID
 	FieldLayout string            `json:"fields,omitempty"`     // the numbers and types of composite fields
+	// HasInnerDomain says that an array, a range or a composite type may contain a domain. Parsing such a
+	// value runs the domain's constraints, which are code of its owner.
+	HasInnerDomain bool `json:"hasInnerDomain,omitempty"`
 }
 
 // isLeftOut reports whether records have no field for the column.
@@ -137,6 +140,9 @@ func (s *Source) readDefinition(ctx context.Context, db *pgx.Conn, t *table) (*d
 	}
 	if d.Name != t.Name && s.isSelected(d.Name) {
 		return nil, nil // it has a topic under its new name
+	}
+	if d.IsPartition && !s.isListed(t.Name) {
+		return nil, nil // it was attached, and its changes are those of its parent
 	}
 	excluded := s.excludedColumns(t)
 	for i := range d.Columns {

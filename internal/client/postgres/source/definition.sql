@@ -67,6 +67,10 @@ SELECT json_build_object(
                 SELECT string_agg(concat_ws('/', a.attrelid, a.attnum, a.atttypid), ' ' ORDER BY a.attrelid, a.attnum)
                 FROM nested JOIN pg_attribute a ON a.attrelid = (SELECT typrelid FROM pg_type WHERE oid = nested.oid)
                 WHERE nested.attnum = columns.attnum AND a.attnum > 0),
+            'hasInnerDomain', (
+                SELECT bool_or(typtype = 'd') AND bool_or(typtype IN ('c', 'r', 'm') OR typelem <> 0)
+                FROM nested, LATERAL (SELECT * FROM pg_type WHERE oid = nested.oid LIMIT 1) t
+                WHERE nested.attnum = columns.attnum),
             'version', version::text,
             'hasInitialValue', attname IN (SELECT * FROM missing)
         ) ORDER BY attnum)

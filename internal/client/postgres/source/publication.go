@@ -90,7 +90,22 @@ func (in *inspection) checkMembership(t *table, d *definition, p publication) po
 		const create = "DO $$ BEGIN %s EXCEPTION WHEN duplicate_object THEN END $$; "
 		fix = fmt.Sprintf(create, in.createPublicationSQL()) + fix
 	}
-	return postgres.Findings{fixable(fix, unpublished, d.Name, in.publicationName())}
+	findings := postgres.Findings{fixable(fix, unpublished, d.Name, in.publicationName())}
+	if in.hasPatterns() && d.IsOwned && !p.isOwned {
+		findings = append(findings, in.ownershipWarning())
+	}
+	return findings
+}
+
+// ownershipWarning has the SQL after which the source publishes new tables by itself.
+func (in *inspection) ownershipWarning() postgres.Finding {
+	const transfer = "GRANT CREATE ON DATABASE %s TO %s; ALTER PUBLICATION %s OWNER TO %[2]s;"
+	database := pgx.Identifier{in.server.database.Name}.Sanitize()
+	return postgres.Finding{
+		Problem:   fmt.Sprintf("the role %s does not own the publication, so each new table waits", in.server.role),
+		SQL:       fmt.Sprintf(transfer, database, in.server.role, in.publicationName()),
+		IsWarning: true,
+	}
 }
 
 // ensurePublication creates an empty publication unless there is one.

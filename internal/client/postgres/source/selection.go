@@ -1,6 +1,7 @@
 package source
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -38,7 +39,7 @@ func (s *Source) hasPatterns() bool { return slices.ContainsFunc(s.Tables, Table
 // excludedColumns returns the names of the columns to leave out. A rename of the table reveals none.
 func (s *Source) excludedColumns(t *table) (names []string) {
 	for pattern, columns := range s.ExcludedColumns {
-		if pattern.Matches(t.Name) || slices.ContainsFunc(t.FormerNames, pattern.Matches) {
+		if pattern.Matches(t.Name) || slices.ContainsFunc(t.Origins, pattern.Matches) {
 			names = append(names, columns...)
 		}
 	}
@@ -151,15 +152,47 @@ func (t *table) succeed(former *table) {
 	if !former.awaitsCopy() {
 		former.awaitCopy() // its topic misses changes from now on, and its name may return
 	}
-	if slices.Contains(t.FormerNames, former.Name) {
+	if slices.Contains(t.Origins, former.Name) {
 		return
 	}
-	t.FormerNames = slices.Concat(t.FormerNames, former.FormerNames, []TableName{former.Name})
+	t.Origins = slices.Concat(t.Origins, former.Origins, []TableName{former.Name})
 	t.EverExcluded = slices.Concat(t.EverExcluded, former.EverExcluded)
 	if !t.wasFollowed() {
 		t.Definition = former.Definition
 	}
 	t.hasUnsavedState = true
+}
+
+// inheritExclusions leaves out of a newly matched table the columns that are excluded from a table
+// from which it seems to be made, as a backup, a detached partition or the shadow table of a migration is.
+func (in *inspection) inheritExclusions(ctx context.Context, t *table) (err error) {
+	if t.current == nil || t.wasFollowed() || in.isListed(t.Name) {
+		return nil
+	}
+	for _, origin := range in.tables {
+		isRevealed := func(name string) bool {
+			c := t.current.columnNamed(name)
+			return c.Number != 0 && c.ExcludedAs == ""
+		}
+		if !slices.ContainsFunc(in.excludedColumns(origin), isRevealed) || !t.resembles(origin) {
+			continue
+		}
+		in.Runner.Log.Info("the table resembles another one, and shares its excluded columns",
+			"table", t.Name.String(), "other", origin.Name.String())
+		t.Origins = slices.Concat(t.Origins, origin.Origins, []TableName{origin.Name})
+		if t.current, err = in.readDefinition(ctx, in.db, t); err != nil || t.current == nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// resembles reports whether t has the name of another table within its own, or all its columns.
+func (t *table) resembles(other *table) bool {
+	columns := cmp.Or(other.current, &other.Definition).Columns
+	isMissing := func(c column) bool { return t.current.columnNamed(c.Name).Number == 0 }
+	hasAllColumns := len(columns) > 0 && !slices.ContainsFunc(columns, isMissing)
+	return hasAllColumns || strings.Contains(t.Name.Table, other.Name.Table)
 }
 
 // findingsOf returns what is reported about a table.
@@ -203,4 +236,25 @@ func (in *inspection) checkPatterns() {
 			}
 		}
 	}
+}
+
+// checkExcludedTables keeps a misspelled name from revealing a table in the first copy.
+func (in *inspection) checkExcludedTables(ctx context.Context) error {
+	const query = `SELECT EXISTS (SELECT FROM pg_tables WHERE schemaname = $1 AND tablename = $2)`
+	for _, name := range in.ExcludedTables {
+		if name.IsPattern() || in.stored.position != nil {
+			continue
+		}
+		var exists bool
+		if err := in.db.QueryRow(ctx, query, name.Schema, name.Table).Scan(&exists); err != nil {
+			return fmt.Errorf("look for the table %s: %w", name, err)
+		}
+		if !exists {
+			unknown := problem("check --exclude-tables; for a table that will be created, end its name with *",
+				"the excluded table %s does not exist", name)
+			unknown.IsWarning = len(in.tables) == 0
+			in.findings = append(in.findings, unknown)
+		}
+	}
+	return nil
 }

@@ -102,6 +102,9 @@ func (s *session) prepare(ctx context.Context) error {
 		t.Phase = phaseCopying // its changes are skipped, so it needs a copy if it is listed again
 		t.Copy = nil
 		t.SkipsCopy = false
+		t.Layout.IsDropped = true
+		s.Runner.Log.Warn("a table is no longer followed; while it is published, its updates need a key", "table", name,
+			"remedy", fmt.Sprintf("ALTER PUBLICATION %s DROP TABLE %s;", s.publicationName(), t.Name.quoted()))
 		if err := s.store(ctx, postgres.TableKeyPrefix+name, t); err != nil {
 			return err
 		}
@@ -267,6 +270,9 @@ func (s *session) statusOf(t *table) admin.ConnectorTable {
 		} else {
 			problems = append(problems, text)
 		}
+	}
+	if t.Copy != nil && t.Copy.writers.pids != nil {
+		warnings = append(warnings, t.Copy.writers.Error())
 	}
 	status.Error = strings.Join(problems, " Also, ")
 	status.Warning = strings.Join(warnings, "; also, ")

@@ -78,8 +78,8 @@ type table struct {
 	// Definition is zero before the first copy. It is not replaced while the table awaits a copy.
 	Definition definition      `json:"catalog"`
 	Layout     postgres.Layout `json:"layout,omitzero"` // of Definition, for sinks
-	// FormerNames are those under which the table had other topics.
-	FormerNames []TableName `json:"formerNames,omitempty"`
+	// Origins are the tables whose excluded columns it shares: its former names, and those it was made from.
+	Origins []TableName `json:"origins,omitempty"`
 	// EverExcluded has the names that excluded columns have had. Changes that are not read yet may use them.
 	EverExcluded []string `json:"everExcluded,omitempty"`
 

@@ -38,6 +38,7 @@ type tableScan struct {
 	fields     []field
 	keyIndexes []int    // into fields
 	lastKey    []string // nil at the start of the table
+	awaited    []string // the transactions for which an earlier scan has waited in vain, or nil
 
 	db     *pgx.Conn
 	filter string // the publication's row filter, in SQL
@@ -77,24 +78,32 @@ func (s *tableScan) awaitWriters(ctx context.Context) error {
 	const query = `SELECT array_agg(virtualtransaction), array_agg(DISTINCT coalesce(pid, 0)) FROM pg_locks
 		WHERE database = (SELECT oid FROM pg_database WHERE datname = current_database()) AND relation = ANY ($1)
 			AND mode = 'RowExclusiveLock' AND granted AND ($2::text[] IS NULL OR virtualtransaction = ANY ($2))`
-	const delayMax = time.Second
-	var transactions []string
-	var pids []int32
-	isLogged := false
-	for delay := 10 * time.Millisecond; ; delay = min(2*delay, delayMax) {
-		err := s.db.QueryRow(ctx, query, s.table.Definition.partOIDs(), transactions).Scan(&transactions, &pids)
-		if err != nil || len(transactions) == 0 {
+	const delayMax = 2 * time.Second
+	open := openWritersError{transactions: s.awaited}
+	for delay := 10 * time.Millisecond; ; delay *= 2 {
+		found := s.db.QueryRow(ctx, query, s.table.Definition.partOIDs(), open.transactions)
+		if err := found.Scan(&open.transactions, &open.pids); err != nil || len(open.transactions) == 0 {
 			return err
 		}
-		if delay == delayMax && !isLogged {
-			isLogged = true
-			s.source.Runner.Log.Info("the copy waits for open transactions that have written to the table",
-				"table", s.table.Name.String(), "pids", pids)
+		if delay > delayMax {
+			open.seen = time.Now()
+			return open
 		}
 		if err := env.Sleep(ctx, env.RealClock{}, delay); err != nil {
 			return err
 		}
 	}
+}
+
+// An openWritersError ends a scan that has waited for some seconds, so that other tables get their turn.
+type openWritersError struct {
+	transactions []string // their virtual IDs
+	pids         []int32
+	seen         time.Time
+}
+
+func (e openWritersError) Error() string {
+	return fmt.Sprintf("the copy waits for open transactions that have written to the table, with the pids %v", e.pids)
 }
 
 func (s *tableScan) readFilter(ctx context.Context) error {

@@ -162,7 +162,7 @@ type partitionReader struct {
 
 func (p partitionReader) read(ctx context.Context, offsets admin.OffsetRange, visit func(admin.Record) bool) error {
 	if err := p.kafka.admin.ReadCommittedRecords(ctx, p.topic, p.partition, offsets, visit); err != nil {
-		return fmt.Errorf("read the keys of the topic %s: %sw", p.topic, err)
+		return fmt.Errorf("read the keys of the topic %s: %w", p.topic, err)
 	}
 	return nil
 }
@@ -171,7 +171,7 @@ func (p partitionReader) read(ctx context.Context, offsets admin.OffsetRange, vi
 func (p partitionReader) readToEnd(ctx context.Context, start int64, visit func(admin.Record)) (int64, error) {
 	ends, err := p.kafka.kadm.ListEndOffsets(ctx, p.topic)
 	if err = cmp.Or(err, ends.Error()); err != nil {
-		return 0, fmt.Errorf("list the end offsets of the topic %s: %sw", p.topic, err)
+		return 0, fmt.Errorf("list the end offsets of the topic %s: %w", p.topic, err)
 	}
 	end, isListed := ends.Lookup(p.topic, p.partition)
 	if !isListed {
