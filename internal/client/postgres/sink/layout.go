@@ -93,11 +93,11 @@ func (s *session) canCreate(f *feed) bool {
 // explainAbsence returns the state of a matched table that is missing for a good reason, or "".
 func (s *session) explainAbsence(ctx context.Context, f *feed) string {
 	const layoutDelayMax = 15 * time.Second // a source creates the topic first
-	if f.table != nil || !f.isMatched || !s.options.AlterTables || f.source() == "" {
+	if !f.isMatched || !s.options.AlterTables || f.source() == "" {
 		return ""
 	}
 	switch layout, _ := s.layoutOf(ctx, f); { // createTable reports the error
-	case layout == nil && time.Since(f.added) < layoutDelayMax:
+	case layout == nil && s.canCreate(f) && time.Since(f.added) < layoutDelayMax:
 		return "new"
 	case layout != nil && layout.IsDropped:
 		return "dropped"

@@ -91,7 +91,10 @@ func (s *session) checkFeed(ctx context.Context, f *feed) (postgres.Findings, er
 		return nil, err
 	}
 	findings, err := s.checkTable(ctx, f)
-	f.absence = s.explainAbsence(ctx, f)
+	f.absence = ""
+	if slices.Contains(findings, s.missingTable(f)) {
+		f.absence = s.explainAbsence(ctx, f)
+	}
 	if err == nil && f.absence == "" && s.canCreate(f) && f.topicInfo.Exists {
 		findings, err = s.createTable(ctx, f)
 	}
