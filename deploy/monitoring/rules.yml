@@ -26,7 +26,7 @@ groups:
               ),
             0)
       # From a queue's oldest unfinished record to the end. It is known also while no consumer runs.
-      - record: moldau_queue_backlog
+      - record: moldau_queue_offset_lag
         expr: |
           clamp_min(
               max by (job, topic, partition) (
@@ -34,6 +34,13 @@ groups:
             - on (job, topic, partition) group_right
               max by (job, group, topic, partition) (moldau_queue_oldest_offset{job=~"moldau.*"}),
             0)
+      # The unfinished records. Only a plain share group without members has no counts, and gets an upper bound.
+      - record: moldau_queue_backlog
+        expr: |
+          sum by (job, group, topic) (
+            moldau_queue_ready_records{job=~"moldau.*"} + moldau_queue_in_flight_records + moldau_queue_delayed_records)
+          or
+          sum by (job, group, topic) (moldau_queue_offset_lag{job=~"moldau.*"})
 
   - name: moldau-alerts
     rules:
@@ -256,20 +263,28 @@ groups:
           summary: "{{ $value }} records of {{ $labels.topic }} were deleted before group {{ $labels.consumergroup }} read them"
           runbook: docs/operate/runbook.md#moldaurecordsdeletedunread
       - alert: MoldauQueueStalled
-        # A long job or a delay also keeps the oldest record in place. Only a queue in use reports those.
+        # A delay or a pause also keeps the oldest record in place. So does a job within its lock duration, which
+        # is no cause for alarm if other jobs succeed, or if the queue was given more than the default time.
         expr: |
           sum by (job, group, topic) (
-            moldau_queue_backlog{job=~"moldau.*"} > 0
+            moldau_queue_offset_lag{job=~"moldau.*"} > 0
             and
             sum by (job, group, topic, partition) (changes(moldau_queue_oldest_offset{job=~"moldau.*"}[10m])) == 0)
           unless
-            sum by (job, group, topic) (moldau_queue_in_flight_records{job=~"moldau.*"}) > 0
+            sum by (job, group, topic) (moldau_queue_ready_records{job=~"moldau.*"} + moldau_queue_in_flight_records) == 0
           unless
-            sum by (job, group, topic) (moldau_queue_ready_records{job=~"moldau.*"}) == 0
+            max by (job, group, topic) (moldau_queue_paused{job=~"moldau.*"}) == 1
+          unless (
+            max by (job, group, topic) (
+              moldau_queue_oldest_lock_age_seconds{job=~"moldau.*"} / moldau_queue_lock_duration_seconds) > 0 < 1
+            and (
+              sum by (job, group, topic) (changes(moldau_queue_accepted_records{job=~"moldau.*"}[10m])) > 0
+              or
+              max by (job, group, topic) (moldau_queue_lock_duration_seconds{job=~"moldau.*"}) > 1800))
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Queue {{ $labels.group }} has up to {{ $value }} records in {{ $labels.topic }} that nobody works on"
+          summary: "Queue {{ $labels.group }} has up to {{ $value }} records in {{ $labels.topic }} and does not advance"
           runbook: docs/operate/runbook.md#moldauqueuestalled
       - alert: MoldauQueueRecordsExpired
         # A leader counts them only for a queue in use. For the others, the offsets show the deletion.

@@ -148,7 +148,7 @@ func TestApplyReportsMistakesBeforeAnyChange(t *testing.T) {
     segment.bytes: 1
 - name: __consumer_offsets
 queues:
-- {name: q, attempts: 1000}
+- {name: q, attempts: 2000}
 - {name: readers}
 - {name: r, deadLetterTopic: without-prefix}
 users: [{name: nobody}]

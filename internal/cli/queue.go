@@ -22,7 +22,8 @@ func newQueue(c *cli) *cobra.Command {
   moldau queue redrive emails --rate 50`,
 		// watchable adds --watch and --interval, which repeat a command.
 		newQueueCreate(c), c.watchable(newQueueList(c)), c.watchable(newQueueDescribe(c)), newQueueWork(c),
-		newQueueDeadLetters(c), newQueueRedrive(c), newQueueDelete(c))
+		newQueueDeadLetters(c), newQueueRedrive(c), newQueuePause(c), newQueueResume(c), newQueuePurge(c),
+		newQueueDelete(c))
 }
 
 func newQueueCreate(c *cli) *cobra.Command {
@@ -85,7 +86,7 @@ uses existing topics or groups only with --use-existing.`,
 	flags.Int16VarP(&spec.Replication, "replication-factor", "r", 0, "replicas per partition (default: the broker's)")
 	flags.StringArrayVarP(&configs, "config", "c", nil, "config of the topic as key=value (repeatable)")
 	flags.IntVar(&attempts, "attempts", 0,
-		"deliveries of a record before it becomes a dead letter (default: the broker's, usually 5)")
+		"deliveries of a record before it becomes a dead letter, at most 1000 (default: the broker's, usually 5)")
 	flags.DurationVar(&backoff, "backoff", admin.DefaultBackoff,
 		"wait before the second delivery, which doubles for each further one; 0 turns it off")
 	flags.DurationVar(&backoffMax, "backoff-max", admin.DefaultBackoffMax,

@@ -47,7 +47,7 @@ func writeQueues(w io.Writer, queues []admin.QueueDescription) {
 	var rows [][]string
 	for _, q := range queues {
 		rows = append(rows, []string{
-			q.Name,
+			formatQueueName(q),
 			strconv.Itoa(q.Members),
 			formatTotal(q, q.Ready),
 			formatTotal(q, q.InFlight),
@@ -79,11 +79,12 @@ func newQueueDescribe(c *cli) *cobra.Command {
 
   ready                 can be delivered now
   in flight             locked by a consumer
-  delayed               waiting for a backoff, the queue's delay, or an earlier record of the key
+  delayed               waiting for a backoff, a delay, or an earlier record of the key
   awaiting dead letter  failed, but not yet written to the dead-letter topic
   dead                  in the dead-letter topic, and not redriven
   expired unread        deleted by retention before the queue had finished them
 
+It also lists the ten oldest locks with their holders.
 If a partition cannot be asked, the command shows the others, names it, and fails.`,
 		Example:           "  moldau queue describe emails\n  moldau queue describe emails -o json",
 		Args:              argsBetween(1, 1),
@@ -101,7 +102,7 @@ If a partition cannot be asked, the command shows the others, names it, and fail
 
 func writeQueue(w io.Writer, q admin.QueueDescription) {
 	writeFields(w,
-		"queue", q.Name,
+		"queue", formatQueueName(q),
 		"topics", orDash(strings.Join(q.Topics, ", ")),
 		"dead-letter topic", orDash(q.DeadLetterTopic),
 		"attempts", humanize.Count(q.Attempts),
@@ -131,9 +132,38 @@ func writeQueue(w io.Writer, q admin.QueueDescription) {
 		header := "TOPIC PARTITION START END READY IN-FLIGHT DELAYED AWAITING EXPIRED OLDEST"
 		writeTable(w, strings.Fields(header), partitions)
 	}
+	writeLocks(w, q.OldestLocks)
 	if len(configs) > 0 {
 		fmt.Fprintln(w)
 		writeTable(w, []string{"CONFIG", "VALUE"}, configs)
+	}
+}
+
+func formatQueueName(q admin.QueueDescription) string {
+	if q.IsPaused {
+		return q.Name + " (paused)"
+	}
+	return q.Name
+}
+
+func writeLocks(w io.Writer, locks []admin.QueueLock) {
+	var rows [][]string
+	for _, l := range locks {
+		offsets := fmt.Sprint(l.First)
+		if l.Last > l.First {
+			offsets += fmt.Sprint("-", l.Last)
+		}
+		rows = append(rows, []string{
+			formatOldest(&l.AgeSeconds),
+			l.Topic,
+			fmt.Sprint(l.Partition),
+			offsets,
+			printable(l.Holder),
+		})
+	}
+	if len(rows) > 0 {
+		fmt.Fprintln(w)
+		writeTable(w, []string{"LOCK-AGE", "TOPIC", "PARTITION", "OFFSETS", "HOLDER"}, rows)
 	}
 }
 

@@ -107,3 +107,12 @@ func TestQueuesAreRefusedUntilTheyAreEnabled(t *testing.T) {
 	setLevel(2, 1 /* upgrade */)
 	s.receives("jobs", "jobs", "a")
 }
+
+func TestQueueCreateRefusesAPreparedGroup(t *testing.T) {
+	s := newQueueShell(t, 1)
+	s.do("queue create app")
+	s.do("config set group pay moldau.queue.topics=pay,app errors.deadletterqueue.topic.name=dlq.app")
+	s.refuses("queue create pay", "moldau.queue.topics=pay,app, not pay")
+	s.do("config set group pay moldau.queue.topics=pay")
+	s.refuses("queue create pay", "dlq.app, not dlq.pay")
+}

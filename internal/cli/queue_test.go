@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/proto/wire"
 	"github.com/moldau/moldau/internal/testkit/cluster"
 	"github.com/moldau/moldau/internal/testkit/poll"
 )
@@ -127,6 +128,7 @@ func (s queueShell) acquire(queue, topic string, n int) (records []*kgo.Record, 
 	fetch := kmsg.NewPtrShareFetchRequest()
 	fetch.GroupID = &queue
 	fetch.MemberID = &member
+	fetch.ShareSessionEpoch = wire.NoShareSession // a new member would get only one record
 	fetch.MaxWaitMillis = 100
 	fetch.MinBytes = 1
 	fetch.MaxBytes = 1 << 20
@@ -140,7 +142,6 @@ func (s queueShell) acquire(queue, topic string, n int) (records []*kgo.Record, 
 		resp, err := fetch.RequestWith(s.t.Context(), leader)
 		s.check(err)
 		s.check(kerr.ErrorForCode(resp.ErrorCode))
-		fetch.ShareSessionEpoch++
 		for _, t := range resp.Topics {
 			for _, p := range t.Partitions {
 				records = append(records, acquiredRecords(p)...)
@@ -251,8 +252,8 @@ func TestQueueCreate(t *testing.T) {
 		"other --dead-letter-topic unprefixed": "dlq.",
 		"jobs --delay 0":                       "moldau.share.delay.ms=3600000, not 0",
 		"jobs --order-by-key=false":            "moldau.share.order=key, not none",
-		"other --attempts 1":                   "--attempts must be between 2 and 10",
-		"other --attempts 20":                  "--attempts must be between 2 and 10",
+		"other --attempts 1":                   "--attempts must be between 2 and 1000",
+		"other --attempts 2000":                "--attempts must be between 2 and 1000",
 		"other --lock-duration 13h":            "--lock-duration must be between 1s and 12h0m0s",
 		"other --backoff-max 1s":               "at least --backoff, which is 5s",
 		"other -r 5":                           "replication factor",

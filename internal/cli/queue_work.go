@@ -27,6 +27,7 @@ const countDelayedTimeout = 5 * time.Second
 
 func newQueueWork(c *cli) *cobra.Command {
 	var options worker.Options
+	var timeout time.Duration
 	cmd := &cobra.Command{
 		Use:   "work NAME -- COMMAND [ARG...]",
 		Short: "Run a command for each record of a queue",
@@ -53,6 +54,7 @@ On SIGINT or SIGTERM, work takes no more records and lets the running commands f
 			}
 			options.Queue = args[0]
 			options.Command = args[1:]
+			options.Timeout = ifGiven(cmd, "command-timeout", timeout)
 			if err := checkWorkFlags(cmd, options); err != nil {
 				return err
 			}
@@ -62,8 +64,8 @@ On SIGINT or SIGTERM, work takes no more records and lets the running commands f
 	flags := cmd.Flags()
 	flags.SortFlags = false
 	flags.IntVarP(&options.Concurrency, "concurrency", "j", 1, "number of commands that run at once")
-	flags.DurationVar(&options.Timeout, "command-timeout", 0,
-		"stop a command after this time, and release its record (default: no limit)")
+	flags.DurationVar(&timeout, "command-timeout", 0,
+		"stop a command after this time, and release its record; 0 for no limit (default: the queue's lock duration)")
 	flags.IntSliceVar(&options.RejectStatuses, "reject-status", []int{exitDataError},
 		"exit statuses that make the record a dead letter at once")
 	flags.DurationVar(&options.Grace, "grace", 25*time.Second,
@@ -80,7 +82,7 @@ func checkWorkFlags(cmd *cobra.Command, o worker.Options) error {
 		return usagef("--concurrency must be between 1 and %d", concurrencyMax)
 	case cmd.Flags().Changed("max") && o.Max < 1:
 		return usagef("--max must be at least 1")
-	case min(o.Timeout, o.Grace, o.Idle) < 0:
+	case min(o.Grace, o.Idle) < 0, o.Timeout != nil && *o.Timeout < 0:
 		return usagef("--command-timeout, --grace and --idle must not be negative")
 	}
 	for _, status := range o.RejectStatuses {

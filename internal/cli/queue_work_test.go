@@ -86,7 +86,7 @@ func TestQueueCommandsWithoutPermissionForLimits(t *testing.T) {
 	s.mustRun("a\n", "produce", "jobs")
 	s.do("acl add --principal * --operation all --group jobs --cluster")
 	s.do("acl add --principal * --deny --operation describe-configs --group jobs --cluster")
-	s.refuses("queue create other --attempts 20", "--attempts is out of range")
+	s.refuses("queue create other --attempts 2000", "--attempts is out of range")
 	if r := s.work("--max 2", "false"); r.code != exitOK || !strings.Contains(r.stderr, "2 released") {
 		t.Errorf("%+v", r)
 	}

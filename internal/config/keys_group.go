@@ -17,8 +17,11 @@ var groupKeys = []keyDef{
 	{"moldau.queue.created.topic.ids", TypeList, "", anyValue, clusterWide, implemented,
 		"IDs of the topics that moldau queue create has created for this share group; moldau queue delete " +
 			"deletes no others."},
-	{"moldau.queue.member.max.records", TypeInt, "10", atLeast(1), clusterWide, implemented,
-		"Maximum number of records that a member of this queue holds from one broker."},
+	{"moldau.queue.member.max.records", TypeInt, "0", atLeast(0), clusterWide, implemented,
+		"Maximum number of records that a member of this queue holds from one broker; 0 allows about a second " +
+			"of work, from 1 to 100 records."},
+	{"moldau.queue.paused", TypeBoolean, "false", anyValue, clusterWide, implemented,
+		"Stops the deliveries of this queue, while its members can still finish the records that they hold."},
 	{"moldau.queue.topics", TypeList, "", anyValue, clusterWide, implemented,
 		"Makes this share group a queue, and names the topics that moldau queue work consumes; it does not " +
 			"restrict other consumers."},

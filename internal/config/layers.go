@@ -117,7 +117,7 @@ func (l Layers) value(k *Key) (value string, isNull bool, source Source) {
 	if v, ok := l.Resource[k.Name]; ok {
 		return displayValue(k, v), false, k.resourceSource()
 	}
-	if l.IsQueueLockDuration(k.Name) {
+	if l.isQueueLockDuration(k.Name) {
 		return strconv.FormatInt(QueueLockDuration.Milliseconds(), 10), false, SourceDefault
 	}
 	for _, layer := range l.brokerLayers() {

@@ -12,13 +12,27 @@ const (
 	QueueLockDurationMax = 12 * time.Hour
 )
 
+// QueueAttemptsMax takes the place of group.share.max.delivery.count.limit for a queue.
+const QueueAttemptsMax = 1000
+
 // IsQueue reports whether the configs that are set on a share group make it a queue. Other share
 // groups behave as in Kafka.
 func IsQueue(groupConfigs map[string]string) bool {
 	return trim(groupConfigs["moldau.queue.topics"]) != ""
 }
 
-// IsQueueLockDuration reports whether a key is the lock duration of a group that is a queue.
-func (l Layers) IsQueueLockDuration(key string) bool {
+// isQueueLockDuration reports whether a key is the lock duration of a group that is a queue.
+func (l Layers) isQueueLockDuration(key string) bool {
 	return key == LockDurationKey && IsQueue(l.Resource)
+}
+
+// QueueLimit returns the maximum of a key, if the group is a queue and the broker's does not apply.
+func (l Layers) QueueLimit(key string) (highest int64, ok bool) {
+	switch key {
+	case LockDurationKey:
+		return QueueLockDurationMax.Milliseconds(), IsQueue(l.Resource)
+	case "share.delivery.count.limit":
+		return QueueAttemptsMax, IsQueue(l.Resource)
+	}
+	return 0, false
 }

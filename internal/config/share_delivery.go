@@ -11,7 +11,8 @@ import (
 // ShareDelivery holds the configs of a share group that govern the delivery of its records.
 type ShareDelivery struct {
 	IsQueue          bool
-	MemberRecordsMax int32 // that a member of a queue holds at one broker
+	MemberRecordsMax int32 // that a member of a queue holds at one broker; 0 follows its pace
+	IsPaused         bool
 
 	OffsetReset   OffsetReset
 	ReadCommitted bool
@@ -54,8 +55,8 @@ func ResolveShareDelivery(l Layers) ShareDelivery {
 			return value
 		}
 		highest := bounds.i64("group.share.max." + setting)
-		if l.IsQueueLockDuration("share." + setting) {
-			highest = QueueLockDurationMax.Milliseconds()
+		if limit, ok := l.QueueLimit("share." + setting); ok {
+			highest = limit
 		}
 		return min(max(value, bounds.i64("group.share.min."+setting)), highest)
 	}
@@ -63,6 +64,7 @@ func ResolveShareDelivery(l Layers) ShareDelivery {
 	return ShareDelivery{
 		IsQueue:            IsQueue(l.Resource),
 		MemberRecordsMax:   r.i32("moldau.queue.member.max.records"),
+		IsPaused:           r.boolean("moldau.queue.paused"),
 		OffsetReset:        parseOffsetReset(r.get("share.auto.offset.reset")),
 		ReadCommitted:      r.get("share.isolation.level") == "read_committed",
 		LockDuration:       saturate.Millis(bounded("record.lock.duration.ms")),

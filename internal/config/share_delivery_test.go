@@ -19,7 +19,6 @@ func TestResolveShareDelivery(t *testing.T) {
 		Static: map[string]string{"group.share.delivery.count.limit": "7"},
 	})
 	want := ShareDelivery{
-		MemberRecordsMax:  10,
 		ReadCommitted:     true,
 		LockDuration:      15 * time.Second,
 		LocksMax:          4000,

@@ -26,6 +26,7 @@ const (
 	backoffMaxKey      = "moldau.share.backoff.max.ms"
 	delayKey           = "moldau.share.delay.ms"
 	acquireModeKey     = "moldau.share.acquire.mode"
+	pausedKey          = "moldau.queue.paused"
 	orderKey           = "moldau.share.order"
 	deadLetterTopicKey = "errors.deadletterqueue.topic.name"
 	deadLetterCopyKey  = "errors.deadletterqueue.copy.record.enable"
@@ -44,6 +45,7 @@ const (
 type Queue struct {
 	Name            string        `json:"name"` // of the group
 	State           string        `json:"state"`
+	IsPaused        bool          `json:"isPaused"`
 	Members         int           `json:"members"`
 	Topics          []string      `json:"topics"` // declared, subscribed to, or with state
 	DeadLetterTopic string        `json:"deadLetterTopic,omitempty"`
@@ -62,6 +64,7 @@ func (cl *Client) FindQueue(ctx context.Context, name string) (Queue, error) {
 	}
 	effective, err := cl.effectiveGroupConfigs(ctx, name)
 	q.Configs = ownConfigs(effective)
+	q.IsPaused = strings.EqualFold(configValue(effective, pausedKey), "true")
 	q.Attempts = configInt(effective, attemptsKey)
 	q.LockDurationMs = configInt(effective, lockDurationKey)
 	q.DeadLetterTopic = configValue(q.Configs, deadLetterTopicKey)

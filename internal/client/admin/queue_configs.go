@@ -49,12 +49,12 @@ func ParseQueueConfigs(group string, own map[string]string) QueueConfigs {
 	// would add.
 	given, defaults := q.Spec.givenConfigs(), q.Spec.defaultConfigs()
 	// CreateQueue itself writes the two keys, which list the topics and the IDs of those that it
-	// has created.
+	// has created. A pause is no part of a definition.
 	maps.DeleteFunc(q.Other, func(key, value string) bool {
 		givenValue, isGiven := given[key]
 		defaultValue, hasDefault := defaults[key]
 		isImplied := (isGiven && value == givenValue) || (hasDefault && value == defaultValue)
-		return key == topicsKey || key == createdTopicsKey || isImplied
+		return key == topicsKey || key == createdTopicsKey || key == pausedKey || isImplied
 	})
 	return q
 }

@@ -155,7 +155,17 @@ func (cl *Client) planQueue(ctx context.Context, spec QueueSpec) (plan queuePlan
 	}
 	// effective includes the inherited configs, and current has only those set on the group.
 	current := ownConfigs(effective)
-	spec = spec.withTopicNames(current)
+	hasMembers, err := cl.checkQueueGroup(ctx, spec)
+	if err != nil {
+		return plan, err
+	}
+	started, err := cl.startedPartitions(ctx, spec.Name)
+	if err != nil {
+		return plan, err
+	}
+	if spec, err = spec.resolveTopics(current, started); err != nil {
+		return plan, err
+	}
 	plan.spec = spec
 	if err := spec.checkTopicNames(); err != nil {
 		return plan, err
@@ -173,14 +183,6 @@ func (cl *Client) planQueue(ctx context.Context, spec QueueSpec) (plan queuePlan
 				spec.Name, strings.Join(slices.Sorted(maps.Keys(plan.configs)), ", ")),
 			Hint: "add --use-existing to change it",
 		}
-	}
-	hasMembers, err := cl.checkQueueGroup(ctx, spec)
-	if err != nil {
-		return plan, err
-	}
-	started, err := cl.startedPartitions(ctx, spec.Name)
-	if err != nil {
-		return plan, err
 	}
 	if len(started) > 0 && !mayUseExisting { // without positions, it only has workers that await the queue
 		return plan, &Error{Message: fmt.Sprintf("share group %s already exists", spec.Name), Hint: useExistingHint}

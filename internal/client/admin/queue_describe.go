@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,8 +25,16 @@ type QueueDescription struct {
 	IsPartial    bool             `json:"isPartial"` // the backlog lacks some partitions
 	Dead         *DeadLetterCount `json:"dead"`      // nil if unknown, or if there is no dead-letter topic
 	Partitions   []QueuePartition `json:"partitions"`
+	OldestLocks  []QueueLock      `json:"oldestLocks"` // at most ten, the oldest first
 	// Problems says what is missing from the description, and why. It is empty if nothing is.
 	Problems []string `json:"problems"`
+}
+
+// QueueLock describes records that a worker holds.
+type QueueLock struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	wire.QueueLock
 }
 
 // QueueBacklog describes the records that a queue has not finished.
@@ -71,6 +80,10 @@ type QueuePartition struct {
 	Error         string `json:"error,omitempty"` // why the leader could not be asked
 	// Blockage says why the queue does not reach its later records, which count as delayed.
 	Blockage string `json:"blockage,omitempty"`
+
+	topicID  ident.TopicID
+	isPaused bool
+	locks    []wire.QueueLock
 }
 
 // DescribeQueue asks the leaders for the state of a queue, whether or not it has members. It reads
@@ -80,10 +93,26 @@ func (cl *Client) DescribeQueue(
 	ctx context.Context, name string, now time.Time, deadLetterBudget time.Duration,
 ) (QueueDescription, error) {
 	q, err := cl.FindQueue(ctx, name)
-	d := QueueDescription{Queue: q, Partitions: []QueuePartition{}, Problems: []string{}}
 	if err != nil {
-		return d, err
+		return newQueueDescription(q), err
 	}
+	d := cl.CountQueue(ctx, q, now)
+	if q.DeadLetterTopic != "" {
+		d.Dead, err = cl.countDeadLetters(ctx, q, deadLetterBudget)
+	}
+	if err != nil {
+		d.Problems = append(d.Problems, fmt.Sprintf("the dead letters are not counted: %v", err))
+	}
+	return d, nil
+}
+
+func newQueueDescription(q Queue) QueueDescription {
+	return QueueDescription{Queue: q, Partitions: []QueuePartition{}, OldestLocks: []QueueLock{}, Problems: []string{}}
+}
+
+// CountQueue is DescribeQueue without the dead letters. It needs only DESCRIBE on the group and q.Topics.
+func (cl *Client) CountQueue(ctx context.Context, q Queue, now time.Time) QueueDescription {
+	d := newQueueDescription(q)
 	for _, topic := range q.Topics {
 		details, err := cl.TopicDetails(ctx, topic)
 		if err != nil {
@@ -99,15 +128,15 @@ func (cl *Client) DescribeQueue(
 			continue
 		}
 		d.add(*p.QueueBacklog)
+		d.IsPaused = d.IsPaused || p.isPaused
+		for _, lock := range p.locks {
+			d.OldestLocks = append(d.OldestLocks, QueueLock{Topic: p.Topic, Partition: p.Partition, QueueLock: lock})
+		}
 	}
+	slices.SortStableFunc(d.OldestLocks, func(a, b QueueLock) int { return cmp.Compare(b.AgeSeconds, a.AgeSeconds) })
+	d.OldestLocks = d.OldestLocks[:min(len(d.OldestLocks), wire.QueueLocksMax)]
 	d.IsPartial = len(d.Problems) > 0
-	if q.DeadLetterTopic != "" {
-		d.Dead, err = cl.countDeadLetters(ctx, q, deadLetterBudget)
-	}
-	if err != nil {
-		d.Problems = append(d.Problems, fmt.Sprintf("the dead letters are not counted: %v", err))
-	}
-	return d, nil
+	return d
 }
 
 // describeQueueTopic asks all leaders at once, so that one that hangs does not hide the others.
@@ -158,7 +187,8 @@ func (cl *Client) describeOnLeader(
 	defer cancel()
 	req := wire.DescribeQueueRequest{Group: q.Name}
 	for _, p := range partitions {
-		requested := wire.QueuePartition{TopicID: ident.TopicID(topic.ID), Partition: p.Partition}
+		p.topicID = ident.TopicID(topic.ID)
+		requested := wire.QueuePartition{TopicID: p.topicID, Partition: p.Partition}
 		req.Partitions = append(req.Partitions, requested)
 	}
 	states, err := callLeader(ctx, cl, partitions[0].Leader, adminop.DescribeQueue, req)
@@ -186,6 +216,8 @@ func (p *QueuePartition) setState(state wire.QueuePartitionState, now time.Time)
 	p.Start = new(int64(state.Start))
 	p.End = new(int64(state.End))
 	p.Blockage = state.Blockage
+	p.isPaused = state.IsPaused
+	p.locks = state.OldestLocks
 	p.QueueBacklog = &QueueBacklog{QueueCounts: state.QueueCounts}
 	if state.Oldest >= 0 { // a timestamp, which a producer's clock may have put into the future
 		p.OldestSeconds = new(max(now.Sub(time.UnixMilli(int64(state.Oldest))).Seconds(), 0))

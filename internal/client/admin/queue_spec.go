@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -57,6 +58,27 @@ func (s QueueSpec) withTopicNames(current []ConfigEntry) QueueSpec {
 	s.DeadLetterTopic = cmp.Or(s.DeadLetterTopic, configValue(current, deadLetterTopicKey),
 		DefaultDeadLetterTopic(s.Name))
 	return s
+}
+
+// resolveTopics takes the names from the configs of the group only if that has positions in its topics.
+// Before that, whoever may configure the group could choose the jobs of the future queue, or the readers
+// of its dead letters.
+func (s QueueSpec) resolveTopics(current []ConfigEntry, started kadm.ShareOffsets) (QueueSpec, error) {
+	declared := configList(current, topicsKey)
+	isStarted := func(topic string) bool { return len(started[topic]) > 0 }
+	if slices.ContainsFunc(declared, isStarted) || (len(declared) == 0 && len(started) > 0) {
+		return s.withTopicNames(current), nil
+	}
+	s = s.withTopicNames(nil /* current */)
+	if len(declared) > 0 && !slices.Equal(declared, []string{s.Topic}) {
+		return s, &Error{
+			Message: fmt.Sprintf("group %s already has %s=%s, not %s",
+				s.Name, topicsKey, strings.Join(declared, ","), s.Topic),
+			Hint: fmt.Sprintf("name that topic with --topic if it is right, or run: moldau config set group %s %s=%s",
+				s.Name, topicsKey, s.Topic),
+		}
+	}
+	return s, nil
 }
 
 // DefaultDeadLetterTopic returns the dead-letter topic of a new queue that names none.
@@ -168,15 +190,18 @@ func (cl *Client) explainRange(ctx context.Context, spec QueueSpec, err error) e
 		return err
 	}
 	var flag, key string
+	var highest int64
 	var format func(int64) any
 	switch {
 	case spec.Attempts != nil && strings.Contains(err.Error(), attemptsKey):
 		flag = "--attempts"
 		key = attemptsKey
+		highest = config.QueueAttemptsMax
 		format = func(n int64) any { return n }
 	case spec.LockDuration != nil && strings.Contains(err.Error(), lockDurationKey):
 		flag = "--lock-duration"
 		key = lockDurationKey
+		highest = config.QueueLockDurationMax.Milliseconds()
 		format = func(ms int64) any { return time.Duration(ms) * time.Millisecond }
 	default:
 		return err
@@ -184,18 +209,12 @@ func (cl *Client) explainRange(ctx context.Context, spec QueueSpec, err error) e
 	// For example, group.share.min.delivery.count.limit is the lower limit of
 	// share.delivery.count.limit.
 	minKey := strings.Replace(key, "share.", "group.share.min.", 1)
-	maxKey := strings.Replace(key, "share.", "group.share.max.", 1)
 	explained := &Error{
 		Message: fmt.Sprintf("%s is out of range: %v", flag, err),
-		Hint:    fmt.Sprintf("the broker configs %s and %s set this range", minKey, maxKey),
+		Hint:    fmt.Sprintf("the broker config %s sets the minimum", minKey),
 		Err:     err,
 	}
-	limits, limitsErr := cl.anyBrokerConfigs(ctx, minKey, maxKey)
-	highest := configInt(limits, maxKey)
-	if key == lockDurationKey {
-		highest = config.QueueLockDurationMax.Milliseconds()
-		explained.Hint = fmt.Sprintf("the broker config %s sets the minimum", minKey)
-	}
+	limits, limitsErr := cl.anyBrokerConfigs(ctx, minKey)
 	if limitsErr == nil {
 		explained.Message = fmt.Sprintf("%s must be between %v and %v",
 			flag, format(configInt(limits, minKey)), format(highest))

@@ -8,11 +8,13 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -27,17 +29,19 @@ const (
 // receipt identifies one delivery of a queue's record, by the member ID under which it is locked.
 // It holds all that another node needs to acknowledge it.
 type receipt struct {
-	member    member
-	topicID   [16]byte
-	partition int32
-	offset    int64
-	topic     string
+	member     member
+	topicID    [16]byte
+	partition  int32
+	offset     int64
+	lockMillis int32 // the default of a renewal
+	topic      string
 }
 
 func (r receipt) String() string {
 	b := slices.Concat(r.member[:], r.topicID[:])
 	b = binary.BigEndian.AppendUint32(b, uint32(r.partition))
 	b = binary.BigEndian.AppendUint64(b, uint64(r.offset))
+	b = binary.BigEndian.AppendUint32(b, uint32(r.lockMillis))
 	return base64.RawURLEncoding.EncodeToString(append(b, r.topic...))
 }
 
@@ -46,18 +50,20 @@ func parseReceipt(text string) (r receipt, ok bool) {
 		topicIDAt   = 16 // after the member ID
 		partitionAt = topicIDAt + 16
 		offsetAt    = partitionAt + 4
-		topicAt     = offsetAt + 8
+		lockAt      = offsetAt + 8
+		topicAt     = lockAt + 4
 	)
 	b, err := base64.RawURLEncoding.DecodeString(text)
 	if err != nil || len(b) <= topicAt {
 		return receipt{}, false
 	}
 	r = receipt{
-		member:    member(b[:topicIDAt]),
-		topicID:   [16]byte(b[topicIDAt:partitionAt]),
-		partition: int32(binary.BigEndian.Uint32(b[partitionAt:])),
-		offset:    int64(binary.BigEndian.Uint64(b[offsetAt:])),
-		topic:     string(b[topicAt:]),
+		member:     member(b[:topicIDAt]),
+		topicID:    [16]byte(b[topicIDAt:partitionAt]),
+		partition:  int32(binary.BigEndian.Uint32(b[partitionAt:])),
+		offset:     int64(binary.BigEndian.Uint64(b[offsetAt:])),
+		lockMillis: int32(binary.BigEndian.Uint32(b[lockAt:])),
+		topic:      string(b[topicAt:]),
 	}
 	return r, r.offset >= 0
 }
@@ -66,14 +72,18 @@ func parseReceipt(text string) (r receipt, ok bool) {
 type acknowledgement struct {
 	Receipt string `json:"receipt"`
 	Action  string `json:"action"`
+	LockMs  *int32 `json:"lock_ms"`
+	DelayMs *int32 `json:"delay_ms"`
 
-	receipt receipt
-	kind    int8
-	failure *apiError
+	receipt   receipt
+	kind      int8
+	grantedMs int32 // by a renewal
+	failure   *apiError
 }
 
 type acknowledgementResult struct {
 	Receipt string    `json:"receipt"`
+	LockMs  int32     `json:"lock_ms,omitzero"`
 	Failure *apiError `json:",embed"`
 }
 
@@ -94,8 +104,16 @@ func (a *acknowledgement) parse() error {
 		return badRequest("the action must be accept, release, reject or renew")
 	}
 	a.kind = ackAccept + int8(i)
+	if a.LockMs != nil && (a.kind != ackRenew || *a.LockMs < lockMillisMin) {
+		return unprocessable("lock_ms is for the action renew, and must be at least %d", lockMillisMin)
+	}
+	if a.DelayMs != nil && (a.kind != ackRelease || *a.DelayMs < 0) {
+		return unprocessable("delay_ms is for the action release, and must not be negative")
+	}
 	return nil
 }
+
+func (a *acknowledgement) lockMillis() int32 { return *cmp.Or(a.LockMs, &a.receipt.lockMillis) }
 
 // acknowledge accepts, releases, rejects or renews the deliveries whose receipts are in the body.
 func (rq *request) acknowledge() error {
@@ -119,11 +137,11 @@ func (rq *request) acknowledge() error {
 	}
 	ctx, cancel := context.WithTimeout(rq.ctx, operationTimeout)
 	defer cancel()
-	rq.settleAll(ctx, queue, groups)
+	rq.settleWithRetries(ctx, queue, groups)
 	var resp acknowledgeResponse
 	var failures []*apiError
 	for _, a := range body.Acknowledgements {
-		resp.Results = append(resp.Results, acknowledgementResult{a.Receipt, a.failure})
+		resp.Results = append(resp.Results, acknowledgementResult{a.Receipt, a.grantedMs, a.failure})
 		if a.failure != nil {
 			failures = append(failures, a.failure)
 		}
@@ -134,13 +152,17 @@ func (rq *request) acknowledge() error {
 	return nil
 }
 
-// groupAcknowledgements parses the acknowledgements, and groups them by member and partition. Each
+// groupAcknowledgements parses the acknowledgements, and groups them by member, partition and terms. Each
 // group is in the order of its offsets, and becomes one ShareAcknowledge request.
 func groupAcknowledgements(all []acknowledgement) (groups [][]*acknowledgement, err error) {
 	if len(all) == 0 || len(all) > receiveRecordsMax {
 		return nil, badRequest("the body must have a list of 1 to %d acknowledgements", receiveRecordsMax)
 	}
-	indexes := map[receipt]int{} // in groups, by the receipt without its offset
+	type groupKey struct {
+		receipt           // without its offset
+		delayMillis int32 // or -1
+	}
+	indexes := map[groupKey]int{} // in groups
 	seen := map[receipt]bool{}
 	for i := range all {
 		a := &all[i]
@@ -151,7 +173,8 @@ func groupAcknowledgements(all []acknowledgement) (groups [][]*acknowledgement, 
 			return nil, unprocessable("acknowledgements[%d] repeats a receipt", i)
 		}
 		seen[a.receipt] = true
-		key := a.receipt
+		key := groupKey{receipt: a.receipt, delayMillis: *cmp.Or(a.DelayMs, new(int32(-1)))}
+		key.lockMillis = a.lockMillis()
 		key.offset = 0
 		if _, ok := indexes[key]; !ok {
 			indexes[key] = len(groups)
@@ -165,6 +188,23 @@ func groupAcknowledgements(all []acknowledgement) (groups [][]*acknowledgement, 
 		})
 	}
 	return groups, nil
+}
+
+// settleWithRetries outlasts the move of a partition, whose new leader must first load the locks.
+func (rq *request) settleWithRetries(ctx context.Context, queue string, groups [][]*acknowledgement) {
+	const retryTimeMax = 3 * time.Second
+	isSettled := func(a *acknowledgement) bool { return a.failure == nil || a.failure.Code != codeUnavailable }
+	for start := time.Now(); ; {
+		rq.settleAll(ctx, queue, groups)
+		for i := range groups {
+			groups[i] = slices.DeleteFunc(groups[i], isSettled)
+		}
+		groups = slices.DeleteFunc(groups, func(group []*acknowledgement) bool { return len(group) == 0 })
+		if len(groups) == 0 || time.Since(start) >= retryTimeMax ||
+			env.Sleep(ctx, env.RealClock{}, retryBackoff) != nil {
+			return
+		}
+	}
 }
 
 // settleAll asks the leaders in parallel, so that one which hangs lets no lock at another one expire.
@@ -228,13 +268,20 @@ func (rq *request) findPartition(ctx context.Context, r receipt) (topicPartition
 // all or none, so a lock that has ended makes it necessary to send them one by one. It returns an error
 // only if the leader has not responded.
 func (rq *request) settle(ctx context.Context, queue string, s topicPartition, group []*acknowledgement) error {
-	answer, err := rq.client.askLeader(ctx, []topicPartition{s}, newAcknowledgeRequest(queue, group))
+	answer, err := rq.client.askLeader(ctx, []topicPartition{s}, rq.newAcknowledgeRequest(queue, group))
 	if err != nil {
 		failAll(group, within("the acknowledgement may not have taken effect", err))
 		return err
 	}
-	failure := acknowledgementFailure(queue, s, answer.(*kmsg.ShareAcknowledgeResponse))
+	resp := answer.(*kmsg.ShareAcknowledgeResponse)
+	failure := acknowledgementFailure(queue, s, resp)
 	if failure == nil {
+		for _, a := range group {
+			a.failure = nil // of an earlier attempt
+			if a.kind == ackRenew {
+				a.grantedMs = resp.AcquisitionLockTimeoutMillis
+			}
+		}
 		return nil
 	}
 	if len(group) == 1 || toAPIError(failure).Code != codeLockEnded {
@@ -260,17 +307,19 @@ func acknowledgementFailure(queue string, s topicPartition, resp *kmsg.ShareAckn
 	code := resp.Topics[0].Partitions[0].ErrorCode
 	if code == kerr.InvalidRecordState.Code || code == kerr.InvalidRequest.Code {
 		return errorf(codeLockEnded, "the lock has ended: it expired, the record was acknowledged before, "+
-			"or its partition has a new leader; or the queue allows no renewal")
+			"or it was not renewed at a new leader; or the queue allows no renewal")
 	}
 	return s.failure(code)
 }
 
-func newAcknowledgeRequest(queue string, group []*acknowledgement) *kmsg.ShareAcknowledgeRequest {
+func (rq *request) newAcknowledgeRequest(queue string, group []*acknowledgement) *kmsg.ShareAcknowledgeRequest {
 	first := group[0].receipt
 	req := kmsg.NewPtrShareAcknowledgeRequest()
 	req.GroupID = &queue
 	req.MemberID = first.member.id()
 	req.ShareSessionEpoch = wire.NoShareSession // a Moldau extension: the locks belong to the member ID
+	terms := wire.LockTerms{LockMs: group[0].lockMillis(), DelayMs: group[0].DelayMs, Client: rq.host}
+	req.UnknownTags.Set(wire.LockTermsTag, appendJSON(nil, terms))
 	p := kmsg.ShareAcknowledgeRequestTopicPartition{Partition: first.partition}
 	for _, a := range group {
 		req.IsRenewAck = req.IsRenewAck || a.kind == ackRenew

@@ -58,6 +58,7 @@ type Proxy struct {
 	handler http.Handler
 	clients *pool
 	limits  *limits
+	lines   waitingLines
 	// cpu is a semaphore that is fair among users, like the next two. It admits requests to half of
 	// the CPUs, so that the Kafka clients keep the others however much JSON there is to convert.
 	cpu *fair.Turns
@@ -88,6 +89,7 @@ func New(opt Options) *Proxy {
 		largeRecords:  fair.NewTurns(1),
 	}
 	p.builders.New = func() any { return record.NewBuilder(0 /* base offset */) }
+	p.lines.mu.byKey = map[lineKey]*line{}
 	p.clients = newPool(&p.opt, p.limits)
 	p.running, p.stop = context.WithCancelCause(context.Background())
 	p.handler = p.routes()
@@ -119,6 +121,7 @@ func (p *Proxy) WriteMetrics(w *metric.Writer) {
 	w.Counter("moldau_rest_produced_records_total", "Records written through the REST proxy.", p.produced.Load())
 	w.Counter("moldau_rest_consumed_records_total", "Records sent by the REST proxy.", p.consumed.Load())
 	waiting, bytes := p.limits.usage()
+	waiting += p.lines.size()
 	w.IntGauge("moldau_rest_clients", "Kafka clients of the REST proxy, busy or idle.", p.clients.size())
 	w.IntGauge("moldau_rest_waiting_requests", "Long polls and event streams of the REST proxy.", waiting)
 	w.IntGauge("moldau_rest_buffered_bytes", "Memory reserved for requests to the REST proxy.", bytes)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/security/tlsconfig"
+	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
 type testDelivery struct {
@@ -222,4 +224,58 @@ func TestReceivesCountAsShareSessions(t *testing.T) {
 	must(t, err)
 	must(t, kerr.ErrorForCode(resp.ErrorCode))
 	c.expect(503, "POST /queues/q/receive?wait_ms=0", "", "group.share.max.share.sessions")
+}
+
+func TestRequestsChooseLocksAndDelays(t *testing.T) {
+	c := startCluster(t, 1)
+	c.createQueue(admin.QueueSpec{Name: "q", Partitions: 1, Backoff: new(time.Millisecond)})
+	c.produce("q", 0, "a", "b")
+	c.expect(200, "POST /queues/q/receive", "", `"lock_ms":30000`)
+	expired := c.receive("lock_ms=1000")
+	b := c.expectDelivery("b", 2)
+	c.expect(409, acknowledgeQ, acknowledgements("renew", expired...))
+	with := func(action, field string) string {
+		return strings.Replace(acknowledgements(action, b), "}", ","+field+"}", 1)
+	}
+	c.expect(200, acknowledgeQ, with("renew", `"lock_ms":99999999`), `"lock_ms":1800000`)
+	c.expect(422, acknowledgeQ, with("accept", `"delay_ms":1`))
+	c.expect(200, acknowledgeQ, with("release", `"delay_ms":600000`))
+	c.expect(200, "POST /queues/q/receive?wait_ms=0", "", `"records":[]`)
+	c.produce("q", 0, "c")
+	c.expect(200, "GET /queues/q", "", `"ready":1,"in_flight":1,"delayed":1,"paused":false,"demand":2`)
+	must(t, admin.NewClient(c.kafka).SetQueuePaused(t.Context(), "q", true))
+	c.expect(200, "POST /queues/q/receive?wait_ms=0", "", `"records":[]`)
+	c.expect(200, "GET /queues/q", "", `"paused":true,"demand":1`)
+}
+
+func TestWaitingWorkersShareAClient(t *testing.T) {
+	const count = 300
+	c := startCluster(t, 1)
+	c.createQueue(admin.QueueSpec{Name: "q", Partitions: 1})
+	var workers sync.WaitGroup
+	for range count {
+		workers.Go(func() { c.expect(200, "POST /queues/q/receive?wait_ms=60000", "", `"delivery_count":1,`) })
+	}
+	poll.Until(t, "all workers wait", func() bool { return c.proxy.lines.size() == count-1 })
+	c.expect(200, "POST /queues/q/receive?wait_ms=0", "", `"records":[]`)
+	if clients := c.proxy.clients.size(); clients != 1 {
+		t.Errorf("the workers use %d clients", clients)
+	}
+	c.produce("q", 0, slices.Repeat([]string{"job"}, count)...)
+	workers.Wait()
+}
+
+func TestLockOutlastsARestart(t *testing.T) {
+	c := startCluster(t, 1)
+	c.createQueue(admin.QueueSpec{Name: "q", Partitions: 1})
+	c.produce("q", 0, "a", "b")
+	a := c.expectDelivery("a", 1)
+	must(t, c.brokers.Stop(1))
+	must(t, c.brokers.Restart(1))
+	poll.Until(t, "the lock is renewed", func() bool {
+		status, _ := c.call(acknowledgeQ, acknowledgements("renew", a))
+		return status == 200
+	})
+	c.expectDelivery("b", 1)
+	c.expect(200, acknowledgeQ, acknowledgements("accept", a))
 }

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"encoding/base64"
 	"fmt"
+	"math"
 	"net/http"
 	"slices"
 	"strings"
@@ -16,11 +17,14 @@ import (
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/client/recordjson"
 	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 const (
 	receiveRecordsMax = 500
+	// lockMillisDefault is short, because nothing else shows that an HTTP worker has died.
+	lockMillisDefault, lockMillisMin = 30_000, 1000
 	// receiveWaitMin gives a leader time to load the state of a queue that has been idle.
 	receiveWaitMin = 250 * time.Millisecond
 	// receiveBytes is the memory that a request reserves before it locks records. Long polls hold
@@ -48,7 +52,7 @@ type receiver struct {
 	hasJoined  bool // joinAndLeave has been tried
 
 	locked       []lockedRecords
-	lockDuration int32 // in milliseconds
+	lockDuration int32 // in milliseconds, as requested and then as granted
 }
 
 // lockedRecords is one partition of a ShareFetch response.
@@ -63,13 +67,12 @@ type lockedRecords struct {
 func (rq *request) receive() error {
 	q := rq.query()
 	r := &receiver{
-		rq:         rq,
-		queue:      rq.r.PathValue("queue"),
-		recordsMax: int32(q.integer("max_records", 1 /* if absent */, 1, receiveRecordsMax)),
-		decoder:    rq.decoder(q),
-	}
-	if topics := q.text("topic", ""); topics != "" {
-		r.requested = strings.Split(topics, ",")
+		rq:           rq,
+		queue:        rq.r.PathValue("queue"),
+		recordsMax:   int32(q.integer("max_records", 1 /* if absent */, 1, receiveRecordsMax)),
+		lockDuration: int32(q.integer("lock_ms", lockMillisDefault, lockMillisMin, math.MaxInt32)),
+		decoder:      rq.decoder(q),
+		requested:    q.topics(),
 	}
 	wait := max(q.wait(), receiveWaitMin)
 	if err := q.finish(); err != nil {
@@ -81,16 +84,10 @@ func (rq *request) receive() error {
 	if err := rq.authorize(access.Read, access.Group, r.queue); err != nil {
 		return err
 	}
-	rq.proxy.limits.addWaiting(rq)
-	if err := rq.borrowClient(consuming); err != nil { // first waits for the user's consume quota
-		return err
-	}
 	_, _ = rand.Read(r.member[:]) // it never fails
 	ctx, cancel := context.WithTimeout(rq.ctx, wait+operationTimeout)
 	defer cancel()
-	// pollLeaders calls r.sources and r.fetch, one leader at a time, until records are locked or
-	// wait has passed.
-	if err := pollLeaders(ctx, r, wait); err != nil {
+	if err := r.lock(ctx, time.Now().Add(wait)); err != nil {
 		return err
 	}
 	// Ending the request now would use up a delivery attempt of its records. A waiting request can
@@ -98,6 +95,53 @@ func (rq *request) receive() error {
 	// of its connection ends it.
 	rq.proxy.limits.remove(rq)
 	return r.deliver(rq.r.Context())
+}
+
+// lock waits until records are locked or the deadline has passed.
+func (r *receiver) lock(ctx context.Context, deadline time.Time) error {
+	rq := r.rq
+	key := lineKey{user: rq.user, queue: r.queue, topics: strings.Join(r.requested, ",")}
+	for {
+		isPoller, err := rq.proxy.lines.awaitTurn(ctx, key, deadline)
+		if !isPoller {
+			return err
+		}
+		if isDone, err := r.poll(ctx, key, deadline); isDone {
+			return err
+		}
+		rq.returnClient()
+		rq.proxy.limits.remove(rq)
+	}
+}
+
+// poll uses a turn. It is not done if it leaves an empty queue to another request.
+func (r *receiver) poll(ctx context.Context, key lineKey, deadline time.Time) (isDone bool, err error) {
+	proxy := r.rq.proxy
+	defer func() { proxy.lines.leave(key, len(r.locked) > 0) }()
+	if err := r.rq.borrowClient(consuming); err != nil { // first waits for the user's consume quota
+		return true, err
+	}
+	var wait time.Duration
+	for {
+		err := pollLeaders(ctx, r, wait)
+		isFatal := err != nil && (ctx.Err() != nil || toAPIError(err).Code != codeUnavailable)
+		if len(r.locked) > 0 || isFatal {
+			return true, err
+		}
+		isAlone := proxy.lines.noteEmpty(key, err)
+		left := time.Until(deadline)
+		if left <= 0 || !isAlone {
+			return left <= 0, err
+		}
+		if wait == 0 {
+			proxy.limits.addWaiting(r.rq)
+		}
+		wait = min(left, soleWait)
+		if err != nil { // the waiting requests must soon learn that it is over
+			wait = min(left, retryBackoff)
+			_ = env.Sleep(ctx, env.RealClock{}, wait) // the next poll reports the end of ctx
+		}
+	}
 }
 
 // sources implements poller.
@@ -146,6 +190,7 @@ func (r *receiver) fetch(ctx context.Context, sources []topicPartition, wait tim
 	req.MaxRecords = r.recordsMax
 	req.BatchSize = r.recordsMax
 	req.ShareAcquireMode = recordLimitMode
+	req.UnknownTags.Set(wire.LockTermsTag, appendJSON(nil, wire.LockTerms{LockMs: r.lockDuration, Client: r.rq.host}))
 	topics := map[[16]byte]*topic{}
 	for _, s := range sources {
 		topics[s.topic.id] = s.topic
@@ -308,11 +353,12 @@ func (r *receiver) fill(ctx context.Context, p *page) error {
 // attempts.
 func (r *receiver) formatDelivery(ctx context.Context, t *topic, record admin.Record, count int16) []byte {
 	rc := receipt{
-		member:    r.member,
-		topicID:   t.id,
-		partition: record.Partition,
-		offset:    int64(record.Offset),
-		topic:     t.name,
+		member:     r.member,
+		topicID:    t.id,
+		partition:  record.Partition,
+		offset:     int64(record.Offset),
+		lockMillis: r.lockDuration,
+		topic:      t.name,
 	}
 	text, _ := formatRecord(ctx, r.decoder, t.name, record) // the text then has the bytes and the error
 	return fmt.Appendf(nil, `{"receipt":"%s","delivery_count":%d,"lock_ms":%d,"record":%s}`,

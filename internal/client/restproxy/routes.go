@@ -25,6 +25,7 @@ func apiPaths() map[string]methods {
 		"/topics/{topic}/partitions/{partition}": {"POST": (*request).produceV2},
 		"/topics/{topic}/partitions/{partition}/records": {"GET": (*request).read},
 		"/groups/{group}/offsets":                        {"GET": (*request).listOffsets, "POST": (*request).commit},
+		"/queues/{queue}":                                {"GET": (*request).countQueue},
 		"/queues/{queue}/receive":                        {"POST": (*request).receive},
 		"/queues/{queue}/acknowledge":                    {"POST": (*request).acknowledge},
 		"/v3/clusters":                                   {"GET": (*request).listClusters},

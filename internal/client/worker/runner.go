@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"cmp"
 	"context"
 	cryptorand "crypto/rand"
 	"errors"
@@ -101,7 +102,7 @@ func (r *runner) process(d *delivery) (kgo.AckStatus, error) {
 	var watchers sync.WaitGroup
 	// Either watcher stops the command, with its reason as the cause.
 	watchers.Go(func() { stop(r.holdLock(ctx, d)) })
-	watchers.Go(func() { stop(r.awaitLimit(ctx)) })
+	watchers.Go(func() { stop(r.awaitLimit(ctx, d)) })
 	exit, err := r.runCommand(ctx, d)
 	stopped := context.Cause(ctx)
 	stop(nil)
@@ -137,15 +138,18 @@ func (r *runner) process(d *delivery) (kgo.AckStatus, error) {
 func CannotRun(status int) bool { return status == 126 || status == 127 }
 
 // awaitLimit returns the reason to stop the command, or nil once ctx has ended.
-func (r *runner) awaitLimit(ctx context.Context) error {
+func (r *runner) awaitLimit(ctx context.Context, d *delivery) error {
 	var timeout <-chan time.Time
-	if r.Timeout > 0 {
-		timeout = time.After(r.Timeout)
+	if limit := *cmp.Or(r.Timeout, &d.jobTimeout); limit > 0 {
+		timeout = time.After(limit)
 	}
 	select {
 	case <-ctx.Done():
 		return nil
 	case <-timeout:
+		if r.Timeout == nil {
+			return fmt.Errorf("%w, the queue's lock duration of %v (see --command-timeout)", errTimeout, d.jobTimeout)
+		}
 		return errTimeout
 	case <-r.graceOver.Done():
 		return errShutdown

@@ -3,6 +3,7 @@ package worker
 import (
 	"cmp"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math"
@@ -46,8 +47,9 @@ type delivery struct {
 	attempt        int16 // the delivery count, including this delivery
 	topicPartition partition
 	session        *session
-	lockExpiry     time.Time // unless the session or the leadership ends first
-	keepsLock      bool      // the next leader keeps the lock
+	lockExpiry     time.Time     // unless the session or the leadership ends first
+	keepsLock      bool          // the next leader keeps the lock
+	jobTimeout     time.Duration // the lock duration of a queue, or 0
 
 	failure      string // the command's exit status or timeout, if that counts against the record
 	attemptLimit int64  // the queue's delivery count limit; 0 if unknown
@@ -136,6 +138,9 @@ func (s *session) fetch(wait time.Duration) (*delivery, error) {
 		s.timeout = nextTimeout // only a download shows that a shorter one is enough
 		locked.lockExpiry = sent.Add(s.lockDuration)
 		locked.keepsLock = s.keepsLocks
+		if ms := wire.TaggedField(&resp.UnknownTags, wire.JobTimeoutTag); len(ms) == 4 {
+			locked.jobTimeout = time.Duration(binary.BigEndian.Uint32(ms)) * time.Millisecond
+		}
 	}
 	return locked, err
 }

@@ -32,7 +32,7 @@ import (
 	"github.com/moldau/moldau/internal/client/admin"
 )
 
-// Options configures Run. Timeout, Max and Idle do not apply if they are 0.
+// Options configures Run. Max and Idle do not apply if they are 0.
 type Options struct {
 	Queue   string
 	Topics  []string
@@ -41,10 +41,10 @@ type Options struct {
 
 	Concurrency    int // the number of runners; at least 1
 	RejectStatuses []int
-	Timeout        time.Duration // of one command
-	Grace          time.Duration // for the running commands, once the worker stops; 0 stops them at once
-	Max            int64         // deliveries
-	Idle           time.Duration // without a running command or a ready record
+	Timeout        *time.Duration // of one command; 0 for none, and nil for the lock duration of a queue
+	Grace          time.Duration  // for the running commands, once the worker stops; 0 stops them at once
+	Max            int64          // deliveries
+	Idle           time.Duration  // without a running command or a ready record
 
 	// The commands inherit Stdout and Stderr. Stderr also gets a line for each failure.
 	Stdout, Stderr io.Writer

@@ -154,8 +154,8 @@ func (a *alteration) checkGroup() *apiError {
 			return apiErrorf(errcode.InvalidConfig, "%s=%d must be at least %s=%d", name, value, key, least)
 		}
 		most, key, ok := brokerLimit(layers, "group."+protocol+".max."+rest)
-		if layers.IsQueueLockDuration(name) {
-			most, key = config.QueueLockDurationMax.Milliseconds(), "12h"
+		if limit, isQueue := layers.QueueLimit(name); isQueue {
+			most, key = limit, "the limit of queues"
 		}
 		if ok && value > most {
 			return apiErrorf(errcode.InvalidConfig, "%s=%d must be at most %s=%d", name, value, key, most)

@@ -7,7 +7,9 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/config"
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/staterecord"
 )
 
 // StateTopic holds the state of the mirrors' tasks, which copy topics, configs and group offsets
@@ -104,6 +106,20 @@ func QueueConfigChanges(source Group, local map[string]string, mirrored []string
 	wanted := maps.Clone(source.Configs)
 	maps.DeleteFunc(wanted, func(name, _ string) bool { return !isKnown(name) })
 	return configChanges(local, wanted, isKnown)
+}
+
+// IsOtherQueue reports whether a group of the source consumes a mirrored topic, while the local queue of
+// its name has only topics of this cluster's own.
+func IsOtherQueue(im *metadata.Image, name string, source Positions, mirrored []string) bool {
+	configs := im.Config(metadata.Resource{Type: staterecord.GroupResource, Name: name})
+	for declared := range strings.SplitSeq(configs["moldau.queue.topics"], ",") {
+		topic := im.Topic(strings.TrimSpace(declared))
+		if topic == nil || topic.Mirror.ReadOnly() || slices.Contains(mirrored, topic.Name) {
+			return false
+		}
+	}
+	isMirrored := func(tp moldau.TopicPartition) bool { return slices.Contains(mirrored, tp.Topic) }
+	return slices.ContainsFunc(SortedPartitions(source), isMirrored)
 }
 
 // IsOtherGroup reports whether a local share group only has the name of the source's: it consumes a topic

@@ -34,6 +34,21 @@ type Acknowledgements struct {
 	// is for the clients that Moldau serves without a share session, such as those of the HTTP API.
 	// They have no other way to learn that a lock has ended.
 	NeedsLocks bool
+	Terms      LockTerms // of the renewals
+	// ReleaseDelay, unless it is nil, takes the place of the backoff, up to DelayMax.
+	ReleaseDelay *time.Duration
+}
+
+// Finished returns the number of offsets other than renewals. Acknowledge must have succeeded.
+func (a Acknowledgements) Finished() (count int64) {
+	for _, b := range a.Batches {
+		for run := range b.runs {
+			if run.Types[0] != Renew {
+				count += int64(run.Last-run.First) + 1
+			}
+		}
+	}
+	return count
 }
 
 // Check returns INVALID_REQUEST if the acknowledgements are malformed (G-54).
@@ -97,7 +112,7 @@ func (p *Partition) Acknowledge(now time.Time, member Member, a Acknowledgements
 	}
 	for _, b := range a.Batches {
 		for run := range b.runs {
-			apply := func(s *span) { p.acknowledge(s, run.Types[0], a.IsClosing) }
+			apply := func(s *span) { p.acknowledge(s, run.Types[0], &a) }
 			for next := max(run.First, 0); next <= run.Last; {
 				s := p.spanAt(next)
 				// Finished spans are left alone, or a request could split them without limit.
@@ -148,27 +163,31 @@ func (p *Partition) checkAcknowledgements(member Member, a Acknowledgements) err
 
 // acknowledge applies one acknowledgement to a locked span. giveUp makes the records dead letters,
 // or archives them if the group has no dead-letter topic.
-func (p *Partition) acknowledge(s *span, ackType int8, isClosing bool) {
+func (p *Partition) acknowledge(s *span, ackType int8, a *Acknowledgements) {
 	p.markUnwritten()
 	p.stats.Acknowledged[ackType] += s.size()
 	switch {
 	case ackType == Accept:
 		s.finish(staterecord.Acknowledged)
 	case ackType == Renew:
-		if s.version == 0 { // the lock is from an earlier leader
-			s.isSent = true
+		if s.version == 0 && !s.isSent() { // the lock is from an earlier leader
+			s.sent = &delivery{holder: a.Terms.Holder}
 		}
-		s.due = p.dueIn(s.member.LockDuration(&p.config))
+		s.due = p.dueIn(a.Terms.DurationFor(s.member, &p.config))
 	case ackType == Reject:
 		p.giveUp(s, Rejected)
 	case ackType == Gap:
 		// Only offsets with a record are acquired, so the client has overlooked one. Archiving it,
 		// as Kafka does, would lose it silently.
 		p.giveUp(s, ReportedAsGap)
-	case isClosing: // a Release of records that the member has not processed
+	case a.IsClosing: // a Release of records that the member has not processed
 		p.handBack(s) // they can be delivered again even at the delivery limit
 	default: // a Release
 		p.fail(s) // retries after a backoff, or gives up at the delivery limit
+		if a.ReleaseDelay != nil && s.state == staterecord.Available {
+			s.due = p.dueIn(min(*a.ReleaseDelay, DelayMax))
+			s.hasOwnWait = true
+		}
 	}
 }
 
@@ -191,7 +210,7 @@ func (p *Partition) releaseAll(now time.Time, member Member, release func(*span)
 	p.updateWhere(hasLocks, func(s *span) {
 		switch {
 		case !s.isHeldBy(member):
-		case !s.isSent: // the member never got the records, so the delivery does not count
+		case !s.isSent(): // the member never got the records, so the delivery does not count
 			p.undoAcquisition(s)
 		default:
 			release(s)

@@ -22,8 +22,9 @@ const (
 // still leads. The caller must then call Send, or else Cancel.
 type Acquisition struct {
 	Version Version
-	Ranges  []Range // ascending; empty if nothing was acquired
-	Records int32   // in Ranges
+	Ranges  []Range   // ascending; empty if nothing was acquired
+	Records int32     // in Ranges
+	Terms   LockTerms // the caller may set them before Send
 }
 
 // A Range is consecutive records with one delivery count, which includes the current delivery.
@@ -40,7 +41,7 @@ type Range struct {
 // another read or none.
 func (p *Partition) Acquire(now time.Time, member Member, mode Mode, sc *Scan) Acquisition {
 	p.Tick(now)
-	if sc.settings != scanSettingsOf(p.config) { // the settings have changed since the read began
+	if sc.settings != scanSettingsOf(p.config) || p.config.IsPaused { // the settings have changed since the read began
 		return Acquisition{}
 	}
 	if p.config.ForcesRecordLimit {
@@ -162,12 +163,13 @@ func (p *Partition) suspectsMax(s *span) int64 {
 func (p *Partition) Send(now time.Time, a Acquisition) bool {
 	p.Tick(now)
 	var locked int64
+	sent := &delivery{holder: a.Terms.Holder, sentAt: p.now}
 	p.updateWhere(hasLocks, func(s *span) {
 		if s.isLockedBy(a) {
 			locked += s.size()
-			s.isSent = true
+			s.sent = sent
 			// The lock starts again.
-			s.due = p.dueIn(s.member.LockDuration(&p.config))
+			s.due = p.dueIn(a.Terms.DurationFor(s.member, &p.config))
 		}
 	})
 	return locked == int64(a.Records)

@@ -26,13 +26,14 @@ type Counts struct {
 
 // Stats counts records since Load.
 type Stats struct {
-	Acquired     int64
-	Acknowledged [Renew + 1]int64 // by type
-	LocksExpired int64
-	HandedBack   int64 // by members that closed their sessions
-	DeadLettered int64
-	Discarded    int64 // archived because the group has no dead-letter topic
-	Expired      int64 // offsets that were deleted from the log before they were finished
+	Acquired      int64
+	Acknowledged  [Renew + 1]int64 // by type
+	LocksExpired  int64
+	HandedBack    int64 // by members that closed their sessions
+	DeadLettered  int64
+	Discarded     int64 // archived because the group has no dead-letter topic
+	Expired       int64 // offsets that were deleted from the log before they were finished
+	InvalidDelays int64 // records whose DelayHeader is malformed or exceeds DelayMax
 }
 
 // Stats returns the totals since Load.

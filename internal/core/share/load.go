@@ -103,7 +103,10 @@ func (p *Partition) restoredStatus(b staterecord.StateBatch) status {
 		// A backoff goes on, but no longer than a whole one: the last leader's clock may have been
 		// ahead.
 		if s.deliveryCount > 0 && b.AvailableAt > p.clusterTime {
-			s.due = p.dueIn(min(saturate.Millis(b.AvailableAt-p.clusterTime), p.retryWait(&s)))
+			left := saturate.Millis(b.AvailableAt - p.clusterTime)
+			// Only its length shows that a release has named the wait.
+			s.hasOwnWait = p.config.IsQueue && p.retryWait(&s) < min(left, DelayMax)
+			s.due = p.dueIn(min(left, p.retryWait(&s)))
 		}
 		p.restoreLock(&s, Member(b.Holder))
 	}

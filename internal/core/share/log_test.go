@@ -1,6 +1,7 @@
 package share
 
 import (
+	"bytes"
 	"slices"
 	"testing"
 	"time"
@@ -35,11 +36,16 @@ func defaultConfig() config.ShareDelivery {
 	})
 }
 
-// append adds a batch with a record for each key, as part of a transaction if b has a producer.
+// append adds a batch with a record for each key, as part of a transaction if b has a producer. A
+// key that begins with + is also the DelayHeader.
 func (l *testLog) append(b *record.Builder, timestamp moldau.Timestamp, keys [][]byte) {
 	b.Reset(l.end)
 	for _, key := range keys {
-		b.Add(record.Record{Timestamp: timestamp, Key: key, Value: []byte("v")})
+		r := record.Record{Timestamp: timestamp, Key: key, Value: []byte("v")}
+		if delay, ok := bytes.CutPrefix(key, []byte("+")); ok {
+			r.Headers = []moldau.Header{{Key: []byte(DelayHeader), Value: delay}}
+		}
+		b.Add(r)
 	}
 	batch, err := b.Build(nil)
 	must.NoError(err, "build a batch")
@@ -192,7 +198,7 @@ func (s *testStore) write(w Write) {
 
 func (s *testStore) read() (stored staterecord.ShareState) {
 	if s.states != nil {
-		s.states.Find(func(state *staterecord.ShareState) bool {
+		s.states.Find(func(_ staterecord.ShareKey, state *staterecord.ShareState) bool {
 			stored = state.Clone()
 			return true
 		})

@@ -40,6 +40,7 @@ type Partition struct {
 
 	expiredBeforeLoad int64 // Stats.Expired of all earlier loads
 	stats             Stats
+	delayWarning      string // about the last of Stats.InvalidDelays
 }
 
 // Member identifies the holder of a lock. The caller chooses the values.
@@ -117,7 +118,7 @@ func (p *Partition) Tick(now time.Time) {
 	p.updateWhere(isDue, func(s *span) {
 		switch {
 		case s.due == 0 || s.due > p.now:
-		case s.state == staterecord.Acquired && !s.isSent: // the member never got the records
+		case s.state == staterecord.Acquired && !s.isSent(): // the member never got the records
 			p.undoAcquisition(s)
 		case s.state == staterecord.Acquired:
 			p.stats.LocksExpired += s.size()

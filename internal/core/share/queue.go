@@ -1,6 +1,7 @@
 package share
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -26,12 +27,13 @@ func (p *Partition) AddSupply(s *Supply, member Member) {
 	s.Ready += p.total.ready + reachable
 }
 
-// Allowance returns how many records a member may acquire now, given the queue's limit for one
-// member and the number of its members. No member takes more than an even part of the ready
-// records, so a small burst and the end of a backlog are divided among all of them.
-func (s Supply) Allowance(limit int32, members int64) int32 {
+// Allowance returns how many records a member may acquire now, given the limit of its Pace and the
+// number of members. No member takes more than an even part of the ready records, so a small burst
+// and the end of a backlog are divided among all of them.
+func (s Supply) Allowance(c *config.ShareDelivery, paced int32, members int64) int32 {
+	limit := cmp.Or(c.MemberRecordsMax, paced)
 	evenPart := (max(s.Ready, 1)-1)/max(members, 1) + 1 // rounded up
-	part := max(evenPart, smallestPart(limit))
+	part := max(evenPart, smallestPart(c.MemberRecordsMax))
 	return int32(max(min(int64(limit)-s.Held, part), 0))
 }
 
@@ -49,23 +51,39 @@ func (s Supply) IsBusy(c *config.ShareDelivery) bool {
 // it last acquired any. A client that fetches ahead, as franz-go does, sends its acknowledgements
 // only once that fetch has returned. The wait is thus a small part of the time that its jobs take.
 func BusyWait(sinceAcquisition time.Duration) time.Duration {
-	return max(sinceAcquisition/8, 2*time.Millisecond)
+	return max(sinceAcquisition/16, 2*time.Millisecond)
 }
 
-// extensionsMax is enough for the last of the ten records that a member holds by default. The limit
+// extensionsMax is enough for the last of the records that a member may hold by default. The limit
 // lets a job that hangs expire while other threads of its worker finish theirs.
-const extensionsMax = 9
+const extensionsMax = pacedRecordsMax - 1
 
 // ExtendLocks restarts the locks of a queue's member that has acknowledged another record. Most
 // workers run their jobs in turn, and the lock duration is meant for one job.
 func (p *Partition) ExtendLocks(now time.Time, member Member) {
 	p.Tick(now)
 	p.updateWhere(hasLocks, func(s *span) {
-		if s.isHeldBy(member) && s.isSent && s.extensions < extensionsMax {
+		if s.isHeldBy(member) && s.isSent() && s.extensions < extensionsMax {
 			s.extensions++
 			s.due = p.dueIn(member.LockDuration(&p.config))
 		}
 	})
+}
+
+// Purge finishes the records below end that are ready or wait, and returns the number of their offsets.
+// Locked records and pending dead letters remain. The caller must not report success before Version is
+// written.
+func (p *Partition) Purge(now time.Time, end moldau.Offset) (purged int64) {
+	p.Tick(now)
+	p.markUnwritten()
+	p.update(0, min(end, p.logEnd), func(s *span) {
+		if s.state == staterecord.Available {
+			purged += s.size()
+			s.skip()
+		}
+	})
+	p.updateDerivedState()
+	return purged
 }
 
 // untracked divides the offsets that no read has reached into those that fit into the window, and
@@ -122,7 +140,7 @@ func (p *Partition) Blockage() Blockage {
 			most = *b
 		}
 	}
-	if most.reason == waitsForDelay { // later records would have to wait for it anyway
+	if most.reason == waitsForDelay && p.config.Delay > 0 { // later records would have to wait for it anyway
 		return Blockage{}
 	}
 	return most
@@ -148,6 +166,7 @@ func (b Blockage) String() string {
 		return ""
 	}
 	explanations := [waitReasons]string{
+		waitsForDelay:      "the delay in their header; add partitions, or give such jobs a queue of their own",
 		waitsForBackoff:    "their next attempt; fix what makes them fail, or reject them",
 		waitsForKey:        "an earlier record of their key; give busy keys a queue of their own",
 		waitsForDeadLetter: "their dead letters; repair the dead-letter topic",

@@ -121,6 +121,13 @@ func TestDelayIsNoBlockage(t *testing.T) {
 	q.expectBlockage("")
 }
 
+func TestDelayHeadersCanBlockAQueue(t *testing.T) {
+	q := newTestQueue(t, func(*config.ShareDelivery) {})
+	q.produce(lookAhead+500, "+60000")
+	q.work(keepLock)
+	q.expectBlockage("500 records are blocked, because 120000 records from offset 0 on wait for the delay in their header")
+}
+
 func TestQueueKeepsTheLockLimit(t *testing.T) {
 	q := newTestQueue(t, func(c *config.ShareDelivery) { c.LocksMax = 105 })
 	q.produce(200, "key")
@@ -132,8 +139,9 @@ func TestQueueKeepsTheLockLimit(t *testing.T) {
 func TestHighMemberLimitKeepsFetchesLarge(t *testing.T) {
 	supply := Supply{Held: 1, Ready: 60}
 	for limit, want := range map[int32]int32{10: 3, 2000: 200} {
-		got := supply.Allowance(limit, 20 /* members */)
-		isBusy := supply.IsBusy(&config.ShareDelivery{MemberRecordsMax: limit})
+		c := &config.ShareDelivery{MemberRecordsMax: limit}
+		got := supply.Allowance(c, 1 /* paced */, 20 /* members */)
+		isBusy := supply.IsBusy(c)
 		if got != want || isBusy != (limit == 10) {
 			t.Errorf("with a limit of %d, the allowance is %d and IsBusy is %v", limit, got, isBusy)
 		}

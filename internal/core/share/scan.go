@@ -28,11 +28,13 @@ type Scan struct {
 	// caller sets it before Add.
 	Aborted []AbortedTxn
 
-	settings scanSettings  // the group's at NextRead; Acquire ignores the scan if they change
-	wanted   int64         // the number of records to acquire
-	until    moldau.Offset // where they end, if every offset has a record
-	keysFrom moldau.Offset // the keys of earlier records are known or not needed
+	settings   scanSettings  // the group's at NextRead; Acquire ignores the scan if they change
+	wanted     int64         // the number of records to acquire
+	until      moldau.Offset // where they end, if every offset has a record
+	keysFrom   moldau.Offset // the keys of earlier records are known or not needed
+	delaysFrom moldau.Offset // likewise for their DelayHeader
 
+	delays  []recordDelay // ascending
 	extents []extent
 	next    moldau.Offset // the end of the extents
 	records int64         // in the extents
@@ -49,19 +51,23 @@ type extent struct {
 	first, end moldau.Offset
 	hasRecords bool
 
-	batchEnd  moldau.Offset    // the end of the record batch that holds the offsets
-	timestamp moldau.Timestamp // the latest of the batch
-	key       uint64           // hash of the record's key; 0 if it is null or the group ignores keys
-	isKeyRead bool             // the batch was decoded, or cannot be, so key is final
+	batchEnd    moldau.Offset    // the end of the record batch that holds the offsets
+	timestamp   moldau.Timestamp // the latest of the batch
+	key         uint64           // hash of the record's key; 0 if it is null or the group ignores keys
+	isKeyRead   bool             // the batch was decoded, or cannot be, so key is final
+	isDelayRead bool             // likewise for the DelayHeader
 }
 
 // NeedsRecords reports whether Add needs the whole batch, given at least its header. That is so if
-// the group delivers the records of each key in order, and for a batch from which compaction has
-// removed records.
+// a queue has not seen its headers yet, if the group delivers the records of each key in order, and for
+// a batch from which compaction has removed records.
 func (sc *Scan) NeedsRecords(header record.Batch) bool {
+	return (sc.needsEachRecord(header) || header.LastOffset() >= sc.delaysFrom) && sc.isDeliverable(header)
+}
+
+func (sc *Scan) needsEachRecord(header record.Batch) bool {
 	isSparse := int64(header.Count()) <= int64(header.LastOffsetDelta())
-	needsKeys := header.LastOffset() >= sc.keysFrom
-	return (isSparse || needsKeys) && sc.isDeliverable(header)
+	return isSparse || header.LastOffset() >= sc.keysFrom
 }
 
 func (sc *Scan) isDeliverable(header record.Batch) bool {
@@ -92,10 +98,14 @@ func (sc *Scan) Add(b record.Batch, codecs *record.Codecs) (wantsMore bool) {
 		batchEnd:   b.LastOffset() + 1,
 		timestamp:  b.MaxTimestamp(),
 	}
+	if b.LastOffset() >= sc.delaysFrom && sc.isDeliverable(b) {
+		sc.addDelays(b, codecs)
+		whole.isDelayRead = true
+	}
 	switch {
 	case !sc.isDeliverable(b):
 		sc.skipTo(whole.end)
-	case sc.NeedsRecords(b):
+	case sc.needsEachRecord(b):
 		sc.addRecords(b, codecs, whole)
 	default:
 		sc.add(whole)

@@ -31,7 +31,8 @@ import (
 //	load                           elect a leader, which loads the stored state
 //	fetch MEMBER OPTION…           options: max=N, strict (record-limit mode), unsent, skip-below=OFFSET
 //	send, cancel                   send the last acquisition; cancel it
-//	ack MEMBER RANGE:TYPE,TYPE…    options: closing, no-renew
+//	ack MEMBER RANGE:TYPE,TYPE…    options: closing, no-renew, delay=DURATION, lock=DURATION
+//	examine, purge END, locks      examine ahead, and print DelayWarning; Purge; print OldestLocks
 //	close MEMBER, drop MEMBER      end a session
 //	release-all N                  fetch and release until N deliveries are made or nothing is left
 //	letters, letters-written       print the dead letters; confirm them
@@ -150,6 +151,16 @@ func (s *script) request(command string, args []string) string {
 		return s.fetch(args)
 	case "send":
 		return fmt.Sprint(s.p.Send(s.now, s.last))
+	case "examine":
+		var sc Scan
+		for s.p.NextExamination(s.now, &sc) && s.log.read(&sc, 1) {
+			s.p.Examine(s.now, &sc)
+		}
+		return s.p.DelayWarning()
+	case "purge":
+		return fmt.Sprint(s.p.Purge(s.now, s.offset(args[0])))
+	case "locks":
+		return fmt.Sprint(s.p.OldestLocks(10))
 	case "stuck":
 		return fmt.Sprint(s.p.Stuck())
 	case "cancel":
@@ -265,6 +276,10 @@ func (s *script) acknowledge(args []string) string {
 		MayRenew:   !slices.Contains(args, "no-renew"),
 		IsClosing:  slices.Contains(args, "closing"),
 		NeedsLocks: slices.Contains(args, "needs-locks"),
+	}
+	a.Terms = LockTerms{Holder: args[0], Duration: s.duration(option(args, "lock", "0s"))}
+	if delay := option(args, "delay", ""); delay != "" {
+		a.ReleaseDelay = new(s.duration(delay))
 	}
 	names := []string{"gap", "accept", "release", "reject", "renew", "unknown"}
 	for _, arg := range args[1:] {

@@ -26,8 +26,9 @@ type status struct {
 	// version numbers the change that acquired the records, or that made them Archiving. In the
 	// second case it becomes 0 once that change is stored.
 	version Version
-	member  Member // holds the lock
-	key     uint64 // hash of the record's key if the group orders deliveries by key; otherwise 0
+	member  Member    // holds the lock
+	sent    *delivery // nil until the holder of the lock is told of it
+	key     uint64    // hash of the record's key if the group orders deliveries by key; otherwise 0
 	// firstDeliverySize is the number of records that were first delivered together. Records that
 	// keep failing are delivered in ever smaller parts of it (G-52).
 	firstDeliverySize int32
@@ -39,7 +40,7 @@ type status struct {
 	// growing wait.
 	handBacks  int8
 	extensions int8 // how often ExtendLocks has restarted the lock
-	isSent     bool // the holder of the lock was told of it
+	hasOwnWait bool // due was named by a release, in place of the backoff
 	isExamined bool // a read of the log has found the records, with their keys and timestamps
 	isBlocked  bool // waits for another record with its key
 }
@@ -59,6 +60,8 @@ func (s *status) isReady() bool {
 	return s.state == staterecord.Available && s.due == 0 && !s.isBlocked
 }
 
+func (s *status) isSent() bool { return s.sent != nil }
+
 func (s *status) isHeldBy(m Member) bool { return s.state == staterecord.Acquired && s.member == m }
 
 // skip finishes offsets that have no record to deliver.
@@ -73,6 +76,7 @@ func (s *status) unlock() {
 	s.member = 0
 	s.version = 0
 	s.due = 0
-	s.isSent = false
+	s.sent = nil
+	s.hasOwnWait = false
 	s.extensions = 0
 }

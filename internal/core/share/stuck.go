@@ -45,8 +45,11 @@ func (p *Partition) handBack(s *span) {
 	}
 }
 
-// retryWait returns how long records wait after a delivery that did not succeed.
+// retryWait returns how long records wait after a delivery that did not succeed, at most.
 func (p *Partition) retryWait(s *status) time.Duration {
+	if s.hasOwnWait {
+		return DelayMax
+	}
 	if s.isStuck() {
 		return min(stuckWaitMin<<(s.handBacks-stuckAfter), stuckWaitMax)
 	}

@@ -94,13 +94,14 @@ func (p *Partition) windowUsageBelow(end moldau.Offset) int64 {
 
 // scanSettings holds the settings on which the result of examining a record depends.
 type scanSettings struct {
+	isQueue       bool
 	readCommitted bool
 	keyOrder      bool
 	delay         time.Duration
 }
 
 func scanSettingsOf(c config.ShareDelivery) scanSettings {
-	return scanSettings{readCommitted: c.ReadCommitted, keyOrder: c.KeyOrder, delay: c.Delay}
+	return scanSettings{isQueue: c.IsQueue, readCommitted: c.ReadCommitted, keyOrder: c.KeyOrder, delay: c.Delay}
 }
 
 // forgetExamination also drops the wait for a first delivery, which follows from the timestamp.
@@ -117,13 +118,9 @@ func (s *status) forgetExamination() {
 // acquire anything until the partition changes. The log may not have reached sc.Offset yet.
 func (p *Partition) NextRead(now time.Time, maxRecords int32, sc *Scan) bool {
 	p.Tick(now)
-	*sc = Scan{
-		SkipBelow:     sc.SkipBelow,
-		ReadCommitted: p.config.ReadCommitted,
-		Aborted:       sc.Aborted[:0],
-		settings:      scanSettingsOf(p.config),
-		keysFrom:      endless,
-		extents:       sc.extents[:0],
+	p.resetScan(sc)
+	if p.config.IsPaused {
+		return false
 	}
 	limit := int64(maxRecords)
 	if p.config.IsQueue {
@@ -149,6 +146,46 @@ func (p *Partition) NextRead(now time.Time, maxRecords int32, sc *Scan) bool {
 	return sc.wanted > 0
 }
 
+func (p *Partition) resetScan(sc *Scan) {
+	*sc = Scan{
+		SkipBelow:     sc.SkipBelow,
+		ReadCommitted: p.config.ReadCommitted,
+		Aborted:       sc.Aborted[:0],
+		settings:      scanSettingsOf(p.config),
+		keysFrom:      endless,
+		delaysFrom:    endless,
+		delays:        sc.delays[:0],
+		extents:       sc.extents[:0],
+	}
+}
+
+// NextExamination resets sc for a read that only finds out which records of a queue wait, so that Counts
+// is right without any fetch. The caller passes the scan to Examine. It returns false if the window is full.
+func (p *Partition) NextExamination(now time.Time, sc *Scan) bool {
+	p.Tick(now)
+	p.resetScan(sc)
+	if !p.config.IsQueue || (p.config.KeyOrder && p.total.ready >= windowMax) { // each key costs memory
+		return false
+	}
+	for s := range p.within(max(p.total.firstUnexamined, sc.SkipBelow), endless) {
+		if !s.isExamined && !s.isFinished() {
+			p.extendRead(sc, &s, lookAhead-p.windowUsageBelow(s.first), windowMax)
+		}
+		if sc.wanted > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// Examine is like Acquire, but locks nothing.
+func (p *Partition) Examine(now time.Time, sc *Scan) {
+	p.Tick(now)
+	if sc.settings == scanSettingsOf(p.config) {
+		p.examine(sc)
+	}
+}
+
 // extendRead adds the offsets of s that are worth reading to a scan, until that wants limit records.
 func (p *Partition) extendRead(sc *Scan, s *span, room, limit int64) {
 	// With KeyOrder, a record is blocked while an earlier one with its key is unfinished. The
@@ -168,8 +205,8 @@ func (p *Partition) extendRead(sc *Scan, s *span, room, limit int64) {
 	}
 	n := min(worthwhile, limit-sc.wanted)
 	sc.wanted += n
-	mayHaveToWait := !s.isExamined && (p.config.KeyOrder || p.config.Delay > 0)
-	if p.config.IsQueue && mayHaveToWait {
+	if p.config.IsQueue && !s.isExamined { // they may have to wait
+		sc.delaysFrom = min(sc.delaysFrom, first)
 		n = max(n, min(room, readAhead))
 	}
 	sc.until = saturate.Add(first, moldau.Offset(n))
@@ -192,6 +229,7 @@ func (p *Partition) worthReading(s *span, room int64) int64 {
 func (p *Partition) examine(sc *Scan) {
 	soft, hard := p.windowLimits()
 	counted := sc.Offset
+	delays := sc.delays
 	used := p.windowUsageBelow(counted) // by the offsets before the extent
 	var batchEnd moldau.Offset          // of the latest batch that began in the window
 	for _, x := range sc.extents {      // ranges of offsets that all have a record to deliver, or have none
@@ -201,11 +239,13 @@ func (p *Partition) examine(sc *Scan) {
 			batchEnd = max(x.batchEnd, x.end)
 		}
 		isInWindow := x.first < batchEnd && used < hard
+		isDecoded := (x.isKeyRead || !p.config.KeyOrder) && (x.isDelayRead || !p.config.IsQueue)
 		switch {
 		case !x.hasRecords:
 			p.update(x.first, x.end, func(s *span) { p.examineGap(s, isInWindow) })
-		case isInWindow && (x.isKeyRead || !p.config.KeyOrder):
+		case isInWindow && isDecoded:
 			n := min(x.end-x.first, moldau.Offset(hard-used))
+			delays = p.applyDelays(delays, x.first, x.first+n)
 			p.update(x.first, x.first+n, func(s *span) { p.examineRecords(s, x) })
 		}
 	}
@@ -234,6 +274,6 @@ func (p *Partition) examineRecords(s *span, x extent) {
 	s.key = x.key
 	s.isBlocked = x.key != 0 // until blockKeys finds that it is the first of its key
 	if s.state == staterecord.Available && s.deliveryCount == 0 {
-		s.due = p.dueIn(p.remainingDelay(s.first, x.timestamp))
+		s.due = max(s.due, p.dueIn(p.remainingDelay(s.first, x.timestamp)))
 	}
 }

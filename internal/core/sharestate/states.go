@@ -220,9 +220,9 @@ func (s *States) Len() (n int) {
 }
 
 // Find returns the share partitions whose state matches, in order. matches must not change it.
-func (s *States) Find(matches func(*staterecord.ShareState) bool) (keys []staterecord.ShareKey) {
+func (s *States) Find(matches func(staterecord.ShareKey, *staterecord.ShareState) bool) (keys []staterecord.ShareKey) {
 	for key, v := range s.byKey { // order does not matter: the result is sorted
-		if exists(v) && matches(&s.merged(key).State) {
+		if exists(v) && matches(key, &s.merged(key).State) {
 			keys = append(keys, key)
 		}
 	}

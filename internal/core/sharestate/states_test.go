@@ -410,7 +410,8 @@ func TestStatesThatNeedTheirLeader(t *testing.T) {
 		req := h.write(1, epoch, 0)
 		req.State = c.state
 		h.expect(errcode.None, req)
-		if got := h.Find(share.NeedsLeader); len(got) != c.want {
+		needsLeader := func(_ staterecord.ShareKey, s *staterecord.ShareState) bool { return share.NeedsLeader(s) }
+		if got := h.Find(needsLeader); len(got) != c.want {
 			t.Errorf("%+v: got %v", c.state, got)
 		}
 	}

@@ -50,7 +50,7 @@ type shareFetchOp struct {
 }
 
 func shareFetch(h *Handlers, c *server.Call, req *kmsg.ShareFetchRequest) server.Pending {
-	request, code, message := h.newShareRequest(c, req.GroupID, req.MemberID, req.ShareSessionEpoch)
+	request, code, message := h.newShareRequest(c, req.GroupID, req.MemberID, req.ShareSessionEpoch, &req.UnknownTags)
 	if code == errcode.None {
 		addShareFetchPartitions(request, req)
 		code, message = checkShareFetch(request, req)
@@ -204,6 +204,7 @@ func (f *shareFetchOp) write(r *server.Reply) {
 		ThrottleMs:    r.ThrottleMillis(),
 		LockTimeoutMs: int32(f.operation.LockDuration().Milliseconds()),
 		KeepsLocks:    f.operation.KeepsLocks(),
+		JobTimeoutMs:  int32(f.operation.JobTimeout().Milliseconds()),
 		Partitions:    make([]wire.ShareFetchResult, len(results)),
 	}
 	bytes := 0

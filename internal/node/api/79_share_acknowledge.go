@@ -32,7 +32,7 @@ func shareAcknowledge(h *Handlers, c *server.Call, req *kmsg.ShareAcknowledgeReq
 		}
 		return respondNow(resp, c.Version)
 	}
-	request, code, message := h.newShareRequest(c, req.GroupID, req.MemberID, req.ShareSessionEpoch)
+	request, code, message := h.newShareRequest(c, req.GroupID, req.MemberID, req.ShareSessionEpoch, &req.UnknownTags)
 	switch {
 	case code != errcode.None:
 		return reject(code, message)

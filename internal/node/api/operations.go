@@ -114,6 +114,11 @@ var operations = []anyOperation{
 		needs:  permissions{group: access.Read, inHandler: "READ on the topic"},
 		handle: (*Handlers).redrive,
 	},
+	operation[wire.PurgeQueueRequest, int64]{
+		op:     adminop.PurgeQueue,
+		needs:  permissions{group: access.AlterConfigs, inHandler: "READ on the topic"},
+		handle: (*Handlers).purgeQueue,
+	},
 	operation[mirrorctl.Command, mirrorctl.Reply]{
 		op:    adminop.DescribeMirrors,
 		needs: permissions{cluster: allOf(access.Describe), orNode: true},

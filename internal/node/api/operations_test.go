@@ -80,6 +80,7 @@ func TestEveryOperationAuthorizes(t *testing.T) {
 		"RepairRemoteSegment":  {needs: alter},
 		"DescribeQueue":        {needs: onGroup(access.Describe), request: `{"group":"g"}`},
 		"Redrive":              {needs: onGroup(access.Read), request: `{"group":"g"}`},
+		"PurgeQueue":           {needs: onGroup(access.AlterConfigs), request: `{"group":"g"}`},
 		"DescribeMirrors":      {needs: describe},
 		"CommandMirror":        {needs: alter},
 		"ListMirrorPartitions": {needs: describe},

@@ -51,6 +51,15 @@ func (h *Handlers) describeQueuePartition(
 	ctx context.Context, group string, topic *metadata.Topic, index int32,
 ) wire.QueuePartitionState {
 	d, code := h.Shares.Describe(ctx, group, topic, index)
+	var locks []wire.QueueLock
+	for _, l := range d.OldestLocks {
+		locks = append(locks, wire.QueueLock{
+			First:      l.First,
+			Last:       l.Last,
+			Holder:     l.Holder,
+			AgeSeconds: l.Age.Seconds(),
+		})
+	}
 	return wire.QueuePartitionState{
 		Error: code,
 		QueueCounts: wire.QueueCounts{
@@ -60,10 +69,12 @@ func (h *Handlers) describeQueuePartition(
 			AwaitingDeadLetter: d.AwaitingDeadLetter,
 			ExpiredUnread:      d.Expired,
 		},
-		Start:    d.Start,
-		End:      d.End,
-		Oldest:   d.OldestTimestamp,
-		Blockage: d.Blockage.String(),
+		Start:       d.Start,
+		End:         d.End,
+		Oldest:      d.OldestTimestamp,
+		Blockage:    d.Blockage.String(),
+		IsPaused:    d.IsPaused,
+		OldestLocks: locks,
 	}
 }
 
@@ -86,6 +97,20 @@ func (h *Handlers) redrive(c *server.Call, req wire.RedriveRequest) (resp wire.R
 		return resp, &adminop.Error{Code: code}
 	}
 	return wire.RedriveResponse{Done: result.Count, IsGone: result.Stop == share.RedriveGone}, nil
+}
+
+// purgeQueue needs ALTER_CONFIGS on the group and READ on the topic, as the creation of a queue does.
+func (h *Handlers) purgeQueue(c *server.Call, req wire.PurgeQueueRequest) (int64, error) {
+	topic, code := h.resolveQueueTopic(c, access.Read, req.QueuePartition)
+	if code != errcode.None {
+		return 0, &adminop.Error{Code: code}
+	}
+	h.auditRequest(c, "group", req.Group, "purge %s-%d below offset %d", topic.Name, req.Partition, req.End)
+	purged, code := h.Shares.Purge(server.ContextUntil(c.PrepareToBlock()), req.Group, topic, req.Partition, req.End)
+	if code != errcode.None {
+		return 0, &adminop.Error{Code: code}
+	}
+	return purged, nil
 }
 
 func (h *Handlers) resolveQueueTopic(

@@ -1,7 +1,11 @@
 package api
 
 import (
+	"encoding/json"
 	"fmt"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/core/access"
 	coreshare "github.com/moldau/moldau/internal/core/share"
@@ -20,7 +24,7 @@ const (
 // newShareRequest validates and authorizes the fields that ShareFetch and ShareAcknowledge have in
 // common.
 func (h *Handlers) newShareRequest(
-	c *server.Call, group, member *string, epoch int32,
+	c *server.Call, group, member *string, epoch int32, tags *kmsg.Tags,
 ) (request *share.Request, code errcode.Code, message string) {
 	if group == nil || len(*group) > shareGroupIDMax {
 		return nil, errcode.InvalidRequest, "the group ID is missing or too long"
@@ -35,17 +39,39 @@ func (h *Handlers) newShareRequest(
 	// MayRead outlives c, which the connection reuses, so it works on copies.
 	action := actionOf(c.Peer, access.Read, access.Topic, "" /* name */)
 	key := c.Key
-	return &share.Request{
+	request = &share.Request{
 		Group:      *group,
 		Member:     *member,
 		Epoch:      epoch,
 		Connection: c.Peer,
+		Terms:      coreshare.LockTerms{Holder: fmt.Sprintf("%.100s at %s", c.ClientID, c.Peer.Remote)},
 		MayRead: func(topic string) bool {
 			action.Name = topic
 			return h.authorizeAction(action, key)
 		},
 		Acknowledgements: make(map[share.PartitionID][]coreshare.Acknowledgement),
-	}, errcode.None, ""
+	}
+	if err := addLockTerms(request, wire.TaggedField(tags, wire.LockTermsTag)); err != nil {
+		return nil, errcode.InvalidRequest, "the lock terms are malformed"
+	}
+	return request, errcode.None, ""
+}
+
+func addLockTerms(request *share.Request, encoded []byte) error {
+	if encoded == nil || request.Epoch != wire.NoShareSession {
+		return nil
+	}
+	var terms wire.LockTerms
+	if err := json.Unmarshal(encoded, &terms); err != nil {
+		return err
+	}
+	request.IsRenewing = true
+	request.Terms.Duration = time.Duration(terms.LockMs) * time.Millisecond
+	request.Terms.Holder = fmt.Sprintf("%.100s through %s", terms.Client, request.Terms.Holder)
+	if terms.DelayMs != nil {
+		request.ReleaseDelay = new(time.Duration(*terms.DelayMs) * time.Millisecond)
+	}
+	return nil
 }
 
 // beginShareRequest starts a request, whose session may belong to this connection from now on.

@@ -12,14 +12,45 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/core/share"
+	"github.com/moldau/moldau/internal/kit/metric"
 	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
-const asQueue = "moldau.queue.topics=t"
+const (
+	asQueue    = "moldau.queue.topics=t"
+	tenRecords = "moldau.queue.member.max.records=10"
+)
+
+func TestQueueWorkerHoldsASecondOfWork(t *testing.T) {
+	withShareFetch(t, 1, nil, func(c *shareFetchTest) {
+		c.configureGroup(asQueue)
+		c.produceBatch("t", 0, 100, 1)
+		a := c.member("a")
+		a.expectFetch("p0 0-0 #1")
+		a.expectFetch("p0 1-2 #1", ackRange(0, 0, share.Accept))
+		a.expectFetch("p0 3-6 #1", ackRange(1, 2, share.Accept))
+		time.Sleep(3 * time.Second)
+		a.expectFetch("p0 7-7 #1", ackRange(3, 6, share.Accept))
+		a.expectFetch("p0 8-8 #1", ackRange(7, 7, share.Accept))
+	})
+}
+
+func TestQueueWithoutWorkersIsCounted(t *testing.T) {
+	withShareFetch(t, 1, nil, func(c *shareFetchTest) {
+		c.configureGroup(asQueue)
+		c.produceBatch("t", 0, 50, 1)
+		time.Sleep(3 * time.Minute)
+		var text strings.Builder
+		c.broker(1).shares.WriteBlockingMetrics(metric.NewWriter(&text))
+		if got := text.String(); !strings.Contains(got, `moldau_queue_ready_records{group="g",topic="t"} 50`) {
+			c.t.Error(got)
+		}
+	})
+}
 
 func TestQueueWorkerKeepsTenRecords(t *testing.T) {
 	withShareFetch(t, 1, []string{"connections.max.idle.ms=20000"}, func(c *shareFetchTest) {
-		c.configureGroup(asQueue)
+		c.configureGroup(asQueue, tenRecords)
 		c.produceBatch("t", 0, 100, 1)
 		a := c.member("a")
 		a.expectFetch("p0 0-9 #1")
@@ -189,7 +220,7 @@ func TestQueueRunsLongJobsOnce(t *testing.T) {
 	withShareFetch(t, 1, []string{"offsets.topic.num.partitions=1"}, func(c *shareFetchTest) {
 		const jobs = 12
 		c.configureGroup(asQueue, "moldau.share.acquire.mode=record_limit", "share.auto.offset.reset=earliest",
-			"share.record.lock.duration.ms=120000")
+			"share.record.lock.duration.ms=120000", tenRecords)
 		c.produceBatch("t", 0, jobs, 1)
 		client := c.client(kgo.ShareGroup("g"), kgo.ConsumeTopics("t"))
 		defer client.Close()
@@ -230,7 +261,7 @@ func TestSessionAfterAnIdleConnection(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withShareFetch(t, 1, nil, func(c *shareFetchTest) {
-				c.configureGroup(test.config, "share.record.lock.duration.ms=60000")
+				c.configureGroup(test.config, tenRecords, "share.record.lock.duration.ms=60000")
 				c.produceBatch("t", 0, 2, 1)
 				a := c.member("a")
 				mustRequest[*kmsg.ApiVersionsResponse](a.conn, &kmsg.ApiVersionsRequest{
@@ -262,11 +293,11 @@ func TestSessionAfterAnIdleConnection(t *testing.T) {
 
 func TestHangingJobExpiresWhileItsWorkerFinishesOthers(t *testing.T) {
 	withShareFetch(t, 1, nil, func(c *shareFetchTest) {
-		c.configureGroup(asQueue, "share.record.lock.duration.ms=15000", "moldau.queue.member.max.records=20")
-		c.produceBatch("t", 0, 11, 1)
+		c.configureGroup(asQueue, "share.record.lock.duration.ms=15000", "moldau.queue.member.max.records=2000")
+		c.produceBatch("t", 0, 101, 1)
 		a, b := c.member("a"), c.member("b")
-		a.expectFetch("p0 0-10 #1")
-		for offset := int64(1); offset <= 10; offset++ {
+		a.expectFetch("p0 0-100 #1")
+		for offset := int64(1); offset <= 100; offset++ {
 			time.Sleep(5 * time.Second)
 			a.expectAcknowledge(errcode.None, ackRange(offset, offset, share.Accept))
 		}
@@ -277,7 +308,7 @@ func TestHangingJobExpiresWhileItsWorkerFinishesOthers(t *testing.T) {
 
 func TestLastAttemptOfAJobIsDeliveredAlone(t *testing.T) {
 	withShareFetch(t, 1, nil, func(c *shareFetchTest) {
-		c.configureGroup(asQueue, "share.delivery.count.limit=2")
+		c.configureGroup(asQueue, tenRecords, "share.delivery.count.limit=2")
 		c.produceBatch("t", 0, 5, 1)
 		crashing := c.member("a")
 		crashing.expectFetch("p0 0-4 #1")

@@ -59,6 +59,10 @@ func (t *task) queueDifferences(found findings) (differences []string) {
 		differences = append(differences, "queues get only their start offsets, and deliver the finished records "+
 			"after those again: "+mirrortask.ListNames(found.queues))
 	}
+	if len(found.omittedQueues) > 0 {
+		differences = append(differences, "groups are not copied, because other queues have their names here: "+
+			mirrortask.ListNames(found.omittedQueues))
+	}
 	if len(found.leftoverQueues) > 0 {
 		differences = append(differences, "queues that the source does not have still deliver jobs here; "+
 			"if you have deleted them there, run moldau queue delete: "+mirrortask.ListNames(found.leftoverQueues))

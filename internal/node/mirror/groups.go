@@ -45,6 +45,7 @@ func (t *task) readSourceGroups(
 	r := groupReader{client: client, cluster: "the source", withStates: requireStable}
 	r.list(ctx, t.groups.Matches, t.state.groups())
 	r.readPositions(ctx, requireStable)
+	t.omitLocalQueues(r.groups)
 	r.readQueueConfigs(ctx)
 	return r.groups, errors.Join(r.errs...)
 }

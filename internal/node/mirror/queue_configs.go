@@ -55,6 +55,20 @@ func (r *groupReader) describeConfigs(ctx context.Context, group string) (map[st
 	return configs, kerr.ErrorForCode(resp.Resources[0].ErrorCode)
 }
 
+// omitLocalQueues removes the source's groups whose names belong to other queues here, and notes them
+// for the status.
+func (t *task) omitLocalQueues(source map[string]mirrortask.Group) {
+	mirrored := namesOf(t.topicsIn(staterecord.Mirroring, staterecord.Promoting, staterecord.Promoted))
+	var omitted []string
+	for _, name := range slices.Sorted(maps.Keys(source)) {
+		if mirrortask.IsOtherQueue(t.opt.Image(), name, source[name].Positions, mirrored) {
+			delete(source, name)
+			omitted = append(omitted, name)
+		}
+	}
+	t.update(func(f *findings) { f.omittedQueues = omitted })
+}
+
 // copyQueueConfigs gives the queues among groups the configs that they have in the source.
 func (t *task) copyQueueConfigs(ctx context.Context, groups map[string]mirrortask.Group) error {
 	mirrored := namesOf(t.topicsIn(staterecord.Mirroring))

@@ -77,6 +77,7 @@ type findings struct {
 	hasRegistryTopic bool                                // the source has the topic of Confluent's registry
 	queues           []string                            // the groups that are queues
 	movedQueues      []string                            // those that have kept their local state in a promotion
+	omittedQueues    []string                            // the source's groups whose names belong to other queues here
 	leftoverQueues   []string                            // the queues of reversed topics that the source lacks
 }
 

@@ -147,7 +147,8 @@ func (c *call) findVisible(find func() ([]*staterecord.RegistrySchema, error)) (
 		if c.isRefreshed {
 			_ = c.deny(access.Describe, denied) // audits the denial; its message would reveal the subject
 			return nil, registry.Errorf(registry.Forbidden,
-				"%s needs the permission DESCRIBE on a topic that has this schema", c.principal)
+				"%s needs the permission DESCRIBE on a topic that has this schema; "+
+					"for a dead letter, that is the topic of its queue", c.principal)
 		}
 		if err := c.refresh(); err != nil {
 			return nil, err

@@ -129,6 +129,7 @@ func (f *fetch) readAndAcquire(s *source, memory *scratch) (again bool, code err
 	r.Records = sp.selectRecords(&read, memory.batches, acquisition)
 	r.partition = sp
 	r.acquisition = acquisition
+	r.acquisition.Terms = f.op.request.Terms
 	f.records += acquisition.Records
 	for _, records := range r.Records {
 		f.reader.AddRecords(records)

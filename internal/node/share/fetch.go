@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync/atomic"
 
+	"github.com/moldau/moldau/internal/config"
 	"github.com/moldau/moldau/internal/node/read/logreader"
 	"github.com/moldau/moldau/internal/node/replication/partition"
 	"github.com/moldau/moldau/internal/proto/errcode"
@@ -23,7 +24,8 @@ type fetch struct {
 	cursor  int      // the value of first for the session's next fetch
 	sources []source // for the entries that have been visited, from first on
 
-	memberRecordsMax int32 // 0 unless the fetch is that of a queue's member
+	queue *config.ShareDelivery // nil unless the fetch is that of a queue's member
+	held  int64                 // the records of that member before the current attempt
 	// isBusy means that this member holds records. It neither lines up nor overtakes, so that new
 	// records go to the idle members.
 	isBusy bool
@@ -104,8 +106,8 @@ func (f *fetch) interrupt() {
 }
 
 func (f *fetch) finish() {
-	if f.records > 0 && f.memberRecordsMax > 0 {
-		f.op.session.acquiredAt.Store(new(f.op.manager.opt.Env.Clock.Now()))
+	if f.records > 0 && f.queue != nil {
+		f.noteAcquisition()
 	}
 	f.reader.Close()
 	f.op.session.removeFetch(f, f.cursor)

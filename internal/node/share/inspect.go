@@ -14,6 +14,7 @@ import (
 	"github.com/moldau/moldau/internal/node/replication/partition"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // inspectTimeout limits Describe and Redrive, which may wait for the coordinator and for remote
@@ -23,8 +24,10 @@ const inspectTimeout = 8 * time.Second
 // Description is the state of a share group in one partition.
 type Description struct {
 	share.Counts
-	Blockage share.Blockage
-	End      moldau.Offset // up to which the group can read
+	Blockage    share.Blockage
+	IsPaused    bool
+	OldestLocks []share.Lock
+	End         moldau.Offset // up to which the group can read
 	// OldestTimestamp is the latest timestamp in the batch of the oldest unfinished record. It is
 	// NoTimestamp if there is no such batch, or if it cannot be read.
 	OldestTimestamp moldau.Timestamp
@@ -42,13 +45,16 @@ func (m *Manager) Describe(
 	if code != errcode.None {
 		return Description{}, code
 	}
+	sp.examineAhead(sp.now().Add(examineTimeMax))
 	settings := sp.settings()
 	d := Description{End: sp.readableEnd(settings.ReadCommitted), OldestTimestamp: moldau.NoTimestamp}
+	d.IsPaused = settings.IsPaused
 	delayedFrom := sp.delayedFrom(ctx, settings, d.End)
 	isLoaded := sp.updateAndStore(func(state *share.Partition, now time.Time) {
 		sp.observeLog(state, now) // tells the state where the log is now
 		d.Counts = state.Counts(now, d.End, delayedFrom)
 		d.Blockage = state.Blockage()
+		d.OldestLocks = state.OldestLocks(wire.QueueLocksMax)
 	})
 	if !isLoaded {
 		return Description{}, errcode.NotLeaderOrFollower
@@ -58,6 +64,49 @@ func (m *Manager) Describe(
 		_ = sp.withBatch(ctx, d.Oldest, headerOnly, func(b record.Batch) { d.OldestTimestamp = b.MaxTimestamp() })
 	}
 	return d, errcode.None
+}
+
+// examineTimeMax limits the reads for one description or scrape. The next one continues them.
+const examineTimeMax = time.Second
+
+// examineAhead finds out which records of a queue wait, as far as they are in the local log. The others
+// count as ready, also after a failure, which a fetch will report.
+func (sp *sharePartition) examineAhead(deadline time.Time) {
+	log := sp.replica.Log()
+	if log == nil || !isLiveTopic(sp.manager.opt.Reads.Image(), sp.key.Topic) {
+		return
+	}
+	memory := sp.manager.scratches.get()
+	defer sp.manager.scratches.put(memory)
+	scan := &memory.scan
+	scan.SkipBelow = sp.replica.Tiers(log).LocalStart
+	for sp.now().Before(deadline) {
+		isWanted := false
+		sp.withState(func(state *share.Partition, now time.Time) {
+			sp.observeLog(state, now)
+			isWanted = state.NextExamination(now, scan) && scan.Offset < sp.readableEnd(scan.ReadCommitted)
+		})
+		if !isWanted || !sp.scanLocally(memory) {
+			return
+		}
+		sp.updateAndStore(func(state *share.Partition, now time.Time) { state.Examine(now, scan) })
+		scan.SkipBelow = scan.Offset + 1
+	}
+}
+
+// scanLocally reports whether it has passed any batches to the scan.
+func (sp *sharePartition) scanLocally(memory *scratch) bool {
+	reader := logreader.Fetch{
+		Broker:        sp.manager.opt.Reads,
+		Ready:         new(partition.ReadyList),
+		MaxBytes:      readBytesMax,
+		ReadCommitted: memory.scan.ReadCommitted,
+	}
+	defer reader.Close()
+	reader.BeginAttempt()
+	read, _ := reader.Read(sp.replica, sp.positionAt(memory.scan.Offset, readBytesMax)) // the log is loaded
+	defer read.Release()
+	return read.Code == errcode.None && read.Bytes() > 0 && sp.examine(&read, memory) == nil
 }
 
 // delayedFrom returns the first offset whose record is younger than the group's delay. It returns
@@ -108,6 +157,29 @@ func (m *Manager) Redrive(
 		result.Stop = share.RedriveGone // the next offset has no record
 	}
 	return result, sp.awaitWritten(ctx, result.Version)
+}
+
+// Purge finishes the records below end that a group has not locked, and returns their number once that
+// is stored. The errors are those of Describe. After an error, they may have been purged.
+func (m *Manager) Purge(
+	ctx context.Context, group string, topic *metadata.Topic, index int32, end moldau.Offset,
+) (purged int64, code errcode.Code) {
+	ctx, cancel := env.WithTimeout(ctx, m.opt.Env.Clock, inspectTimeout)
+	defer cancel()
+	sp, code := m.openCurrent(ctx, group, topic, index)
+	if code != errcode.None {
+		return 0, code
+	}
+	var version share.Version
+	isLoaded := sp.updateAndStore(func(state *share.Partition, now time.Time) {
+		sp.observeLog(state, now)
+		purged = state.Purge(now, end)
+		version = state.Version()
+	})
+	if !isLoaded {
+		return 0, errcode.NotLeaderOrFollower
+	}
+	return purged, sp.awaitWritten(ctx, version)
 }
 
 // openCurrent returns a loaded share partition whose state has not been reset since.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/config"
 	"github.com/moldau/moldau/internal/core/share"
 	"github.com/moldau/moldau/internal/kit/metric"
 	"github.com/moldau/moldau/internal/proto/record"
@@ -115,6 +116,7 @@ func addStats(total *share.Stats, s share.Stats) {
 	total.DeadLettered += s.DeadLettered
 	total.Discarded += s.Discarded
 	total.Expired += s.Expired
+	total.InvalidDelays += s.InvalidDelays
 }
 
 // WriteMetrics writes the totals of this broker (O-24).
@@ -155,6 +157,8 @@ func (m *Manager) WriteMetrics(w *metric.Writer) {
 		"Records that failed in a share group without a dead-letter topic", total.Discarded)
 	w.Counter("moldau_share_records_expired_total",
 		"Offsets that were deleted from the log before a share group had finished them", total.Expired)
+	w.Counter("moldau_share_invalid_delays_total", "Records of queues whose delay header is malformed or too long",
+		total.InvalidDelays)
 	w.Counter("moldau_share_partition_failed_writes_total",
 		"Writes of the state of a share partition that failed and are repeated", m.failedWrites.Load())
 	w.IntGauge("moldau_share_partitions_loaded", "Share partitions in memory", loaded)
@@ -173,15 +177,17 @@ type queueName struct{ group, topic string }
 // queueGauges sums the loaded share partitions of one queue.
 type queueGauges struct {
 	share.Counts
-	stuck     int64
-	oldestAge time.Duration
+	stuck                    int64
+	accepted                 int64
+	oldestAge, oldestLockAge time.Duration
+	settings                 config.ShareDelivery
 }
 
-// WriteBlockingMetrics writes the gauges of each group and topic that has loaded share partitions.
-// It reads the local logs.
-func (m *Manager) WriteBlockingMetrics(w *metric.Writer) {
+func (m *Manager) sumQueues() map[queueName]queueGauges {
 	queues := make(map[queueName]queueGauges)
+	deadline := m.opt.Env.Clock.Now().Add(examineTimeMax)
 	for _, sp := range m.sharePartitions() {
+		sp.examineAhead(deadline)
 		counts, ok := sp.counts()
 		if !ok {
 			continue
@@ -196,8 +202,22 @@ func (m *Manager) WriteBlockingMetrics(w *metric.Writer) {
 		stuck, _ := sp.stuck()
 		q.stuck += stuck
 		q.oldestAge = max(q.oldestAge, sp.estimateAge(counts.Oldest))
+		q.accepted += sp.stats().Acknowledged[share.Accept]
+		q.settings = sp.settings()
+		sp.inspect(func(state *share.Partition) {
+			for _, lock := range state.OldestLocks(1) {
+				q.oldestLockAge = max(q.oldestLockAge, lock.Age)
+			}
+		})
 		queues[name] = q
 	}
+	return queues
+}
+
+// WriteBlockingMetrics writes the gauges of each group and topic that has loaded share partitions, as
+// those of a queue always are. It reads the local logs.
+func (m *Manager) WriteBlockingMetrics(w *metric.Writer) {
+	queues := m.sumQueues()
 	names := slices.SortedFunc(maps.Keys(queues), func(a, b queueName) int {
 		return cmp.Or(cmp.Compare(a.group, b.group), cmp.Compare(a.topic, b.topic))
 	})
@@ -210,7 +230,7 @@ func (m *Manager) WriteBlockingMetrics(w *metric.Writer) {
 		func(q queueGauges) float64 { return float64(q.Ready) })
 	write("in_flight_records", "Records that are locked by a member",
 		func(q queueGauges) float64 { return float64(q.InFlight) })
-	write("delayed_records", "Records that wait for a backoff, the group's delay, their key or an open transaction",
+	write("delayed_records", "Records that wait for a backoff, a delay, their key or an open transaction",
 		func(q queueGauges) float64 { return float64(q.Delayed) })
 	write("awaiting_dead_letter_records", "Failed records whose dead letters are not written yet",
 		func(q queueGauges) float64 { return float64(q.AwaitingDeadLetter) })
@@ -220,6 +240,18 @@ func (m *Manager) WriteBlockingMetrics(w *metric.Writer) {
 		func(q queueGauges) float64 { return float64(q.Expired) })
 	write("oldest_record_age_seconds", "Age of the oldest unfinished record",
 		func(q queueGauges) float64 { return q.oldestAge.Seconds() })
+	write("oldest_lock_age_seconds", "Longest time for which a member has held a record",
+		func(q queueGauges) float64 { return q.oldestLockAge.Seconds() })
+	write("lock_duration_seconds", "Time that the group allows for a record",
+		func(q queueGauges) float64 { return q.settings.LockDuration.Seconds() })
+	write("accepted_records", "Records accepted since this broker has loaded their partitions",
+		func(q queueGauges) float64 { return float64(q.accepted) })
+	write("paused", "1 if the queue is paused", func(q queueGauges) float64 {
+		if q.settings.IsPaused {
+			return 1
+		}
+		return 0
+	})
 }
 
 // counts does not wait for remote storage. It returns false unless the share partition is loaded.

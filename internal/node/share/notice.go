@@ -13,7 +13,7 @@ import (
 // announceInterval is how often a broker tells the others which queues have ready records.
 //
 // Some clients ask one broker at a time. With a backlog in one partition, they would otherwise wait
-// half a second at each other broker for every ten records.
+// half a second at each other broker for every few records.
 const announceInterval = 250 * time.Millisecond
 
 // notice is an element of the body of NotifyQueues, which is a JSON array. It is sent once, and its

@@ -35,6 +35,8 @@ type Request struct {
 	Acknowledgements map[PartitionID][]share.Acknowledgement
 	MayRenew         bool // the acknowledgements may extend locks (KIP-1222)
 	IsRenewing       bool // the member of a new session is share.Renewing
+	Terms            share.LockTerms
+	ReleaseDelay     *time.Duration // see share.Acknowledgements
 
 	// IdleTimeout is the time without requests after which the client of a new session may close its
 	// connection although it lives. It is 0 if the client never does.
@@ -109,13 +111,12 @@ func (m *Manager) Begin(req *Request) (*Operation, errcode.Code) {
 		return nil, code
 	}
 	op := &Operation{manager: m, session: s, request: req, results: make(map[PartitionID]*Result)}
-	hasAcknowledged := false
+	var finished int64
 	for id, batches := range req.Acknowledgements {
-		op.acknowledge(op.result(id), batches)
-		hasAcknowledged = hasAcknowledged || len(batches) > 0
+		finished += op.acknowledge(op.result(id), batches)
 	}
-	if hasAcknowledged && !req.MayRenew {
-		op.extendLocks()
+	if finished > 0 {
+		op.noteProgress(finished)
 	}
 	if req.Epoch == OpeningEpoch {
 		for _, id := range req.Add {
@@ -159,20 +160,23 @@ func (op *Operation) resolve(id PartitionID) (*partition.Partition, errcode.Code
 	return op.manager.leaderReplica(topic, id.Index)
 }
 
-func (op *Operation) acknowledge(r *Result, batches []share.Acknowledgement) {
+// acknowledge returns the number of records that the member has finished with.
+func (op *Operation) acknowledge(r *Result, batches []share.Acknowledgement) int64 {
 	// NeedsLocks makes it an error to acknowledge a finished record. A client without a session has
 	// no other way to learn that its lock has ended, nor has one whose locks outlast its session.
 	keepsLocks := op.KeepsLocks()
 	acks := share.Acknowledgements{
-		Batches:    batches,
-		MayRenew:   op.request.MayRenew,
-		IsClosing:  op.request.Epoch == FinalEpoch,
-		NeedsLocks: op.request.Epoch == wire.NoShareSession || (keepsLocks && op.request.MayRenew),
+		Batches:      batches,
+		MayRenew:     op.request.MayRenew,
+		IsClosing:    op.request.Epoch == FinalEpoch,
+		NeedsLocks:   op.request.Epoch == wire.NoShareSession || (keepsLocks && op.request.MayRenew),
+		Terms:        op.request.Terms,
+		ReleaseDelay: op.request.ReleaseDelay,
 	}
 	r.Replica, r.AckCode = op.resolve(r.PartitionID)
 	r.AckCode = cmp.Or(r.AckCode, acks.Check())
 	if r.AckCode != errcode.None || len(batches) == 0 {
-		return
+		return 0
 	}
 	r.AckCode = errcode.InvalidRecordState // if the share partition is not loaded, it has no locks
 	if keepsLocks {                        // except for stored ones, so the member must ask again after the load
@@ -183,18 +187,22 @@ func (op *Operation) acknowledge(r *Result, batches []share.Acknowledgement) {
 	}
 	sp := op.manager.lookUp(op.request.Group, r.Replica)
 	if sp == nil {
-		return
+		return 0
 	}
 	// This postpones the unloading. Unlike consuming, inspecting chooses no start offset for the
 	// group.
 	isOpen := sp.markUsed(inspecting)
 	if !isOpen {
-		return
+		return 0
 	}
 	r.ackPartition = sp
 	sp.update(func(state *share.Partition, now time.Time) {
 		r.ackVersion, r.AckCode = state.Acknowledge(now, op.session.member, acks)
 	})
+	if r.AckCode != errcode.None {
+		return 0
+	}
+	return acks.Finished()
 }
 
 // Wait waits until the results are final, or until ctx ends. In the second case the caller must
@@ -241,6 +249,9 @@ func (op *Operation) withholdStaleRecords() {
 // timeouts.
 func (r *Result) markSent() (isLocked bool) {
 	r.partition.withState(func(state *share.Partition, now time.Time) { isLocked = state.Send(now, r.acquisition) })
+	if r.acquisition.Terms.Duration > 0 {
+		r.partition.wake.Notify() // the locks may now end before its timer
+	}
 	return isLocked
 }
 
@@ -277,7 +288,15 @@ func (op *Operation) Results() []*Result {
 
 // LockDuration returns for how long the member's records are locked.
 func (op *Operation) LockDuration() time.Duration {
-	return op.session.member.LockDuration(op.Settings())
+	return op.request.Terms.DurationFor(op.session.member, op.Settings())
+}
+
+// JobTimeout returns the lock duration of a queue if the member has shorter locks, and otherwise 0.
+func (op *Operation) JobTimeout() time.Duration {
+	if !op.request.IsRenewing || !op.Settings().IsQueue {
+		return 0
+	}
+	return op.Settings().LockDuration
 }
 
 // KeepsLocks reports whether the member's locks outlast their leader.

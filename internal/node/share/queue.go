@@ -32,16 +32,21 @@ func (m *Manager) startQueueTasksLocked() {
 	}
 }
 
-// extendLocks follows the acknowledgements of a request. It gives a member of a queue new time for
-// its other records, unless it is quick and has no need of that.
-func (op *Operation) extendLocks() {
+// noteProgress follows the acknowledgements of a request. It measures the pace of a queue's member, and
+// gives it new time for its other records, unless it is quick and has no need of that.
+func (op *Operation) noteProgress(finished int64) {
 	s := op.session
 	acquiredAt := s.acquiredAt.Load()
-	if acquiredAt == nil || op.manager.opt.Env.Clock.Now().Sub(*acquiredAt) < time.Second {
+	if acquiredAt == nil {
 		return
 	}
+	now := op.manager.opt.Env.Clock.Now()
+	var used []*sharePartition
 	s.mu.Lock()
-	used := s.partitionsLocked()
+	s.mu.pace.NoteFinished(now, finished)
+	if now.Sub(*acquiredAt) >= time.Second {
+		used = s.partitionsLocked()
+	}
 	s.mu.Unlock()
 	for _, sp := range used {
 		sp.updateAndStore(func(state *share.Partition, now time.Time) { state.ExtendLocks(now, s.member) })
@@ -57,7 +62,7 @@ func (f *fetch) adaptToQueue() {
 		return
 	}
 	f.op.manager.startQueueTasks()
-	f.memberRecordsMax = settings.MemberRecordsMax
+	f.queue = settings
 	f.isBusy = f.supply().IsBusy(settings)
 	now := f.limits.Arrived
 	wait := f.limits.MaxWait
@@ -74,11 +79,26 @@ func (f *fetch) adaptToQueue() {
 
 // allowance returns how many records the next attempt may acquire.
 func (f *fetch) allowance() int32 {
-	if f.memberRecordsMax == 0 {
+	if f.queue == nil {
 		return f.limits.MaxRecords
 	}
-	members := f.op.session.group.count.Load()
-	return min(f.limits.MaxRecords, f.supply().Allowance(f.memberRecordsMax, members))
+	s := f.op.session
+	now := f.op.manager.opt.Env.Clock.Now()
+	s.mu.Lock()
+	paced := s.mu.pace.Limit(now)
+	s.mu.Unlock()
+	supply := f.supply()
+	f.held = supply.Held
+	return min(f.limits.MaxRecords, supply.Allowance(f.queue, paced, s.group.count.Load()))
+}
+
+func (f *fetch) noteAcquisition() {
+	s := f.op.session
+	now := f.op.manager.opt.Env.Clock.Now()
+	s.acquiredAt.Store(&now)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mu.pace.NoteAcquired(now, f.held, int64(f.records))
 }
 
 func (f *fetch) supply() (supply share.Supply) {

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/moldau/moldau/internal/config"
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/share"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
@@ -22,7 +24,8 @@ const resumeKeysMax = 256
 
 // Resume makes the leaders load and keep those share partitions that this broker coordinates and
 // that have work even if no member fetches. Their leader writes dead letters, reports records that
-// consumers keep handing back, or notes when records arrive if the group has a delivery delay.
+// consumers keep handing back, or notes when records arrive if the group has a delivery delay. It
+// also counts the records of a queue, so that an autoscaler can start the first worker.
 //
 // A new leader does not know which groups consume its partitions, so that work would otherwise wait
 // for the next fetch. Failures are left to the next call.
@@ -32,8 +35,13 @@ func (m *Manager) Resume(ctx context.Context) {
 		return
 	}
 	byLeader := make(map[ident.BrokerID][]staterecord.ShareKey)
+	needsLeader := func(key staterecord.ShareKey, state *staterecord.ShareState) bool {
+		configs := im.Config(metadata.Resource{Type: staterecord.GroupResource, Name: key.Group})
+		isCounted := config.IsQueue(configs) && state.Start != staterecord.NoStartOffset && isLiveTopic(im, key.Topic)
+		return isCounted || share.NeedsLeader(state)
+	}
 	// This searches the states that this broker's share coordinators store.
-	for _, key := range m.opt.State.Find(share.NeedsLeader) {
+	for _, key := range m.opt.State.Find(needsLeader) {
 		topic := im.TopicByID(key.Topic)
 		if topic != nil && key.Partition >= 0 && int(key.Partition) < len(topic.Partitions) {
 			leader := im.Leader(topic.Partitions[key.Partition])
@@ -49,6 +57,12 @@ func (m *Manager) Resume(ctx context.Context) {
 		})
 	}
 	requests.Wait()
+}
+
+// isLiveTopic is false for the copy of a mirror, whose queues must keep the state that it gives them.
+func isLiveTopic(im *metadata.Image, id ident.TopicID) bool {
+	topic := im.TopicByID(id)
+	return topic != nil && !topic.Mirror.ReadOnly()
 }
 
 func (m *Manager) requestLoad(ctx context.Context, leader ident.BrokerID, keys []staterecord.ShareKey) error {

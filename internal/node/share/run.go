@@ -40,6 +40,9 @@ type runner struct {
 	retryAt         time.Time // no write starts before it
 	nextUpkeep      time.Time
 	nextObservation time.Time // of the log end, for a group with a delay
+
+	delayWarning     string // that was logged last
+	nextDelayWarning time.Time
 }
 
 // run loads the share partition and maintains it. It returns when the share partition is closed.
@@ -101,6 +104,7 @@ func (r *runner) step() time.Time {
 	if !r.isChecking && r.wantsCheck.Swap(false) {
 		r.startCheck()
 	}
+	r.warnOfDelays(now)
 	next := r.nextUpkeep
 	if at, ok := r.observeArrivals(now); ok && at.Before(next) {
 		next = at
@@ -116,6 +120,19 @@ func (r *runner) step() time.Time {
 		next = r.retryAt
 	}
 	return next
+}
+
+// warnOfDelays logs an invalid delay, at most once in a minute.
+func (r *runner) warnOfDelays(now time.Time) {
+	var warning string
+	r.withState(func(state *share.Partition, _ time.Time) { warning = state.DelayWarning() })
+	if warning == "" || warning == r.delayWarning || now.Before(r.nextDelayWarning) {
+		return
+	}
+	r.delayWarning = warning
+	r.nextDelayWarning = now.Add(time.Minute)
+	r.manager.opt.Logger.Warn("a job has an invalid delay; correct its producer",
+		"group", r.key.Group, "partition", r.replica.Name.String(), "cause", warning)
 }
 
 // observeArrivals notes when records arrive, also while no member fetches, so that their delay does

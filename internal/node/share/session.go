@@ -61,9 +61,10 @@ type session struct {
 		// entries also has the partitions that a request has removed from the session ("forgotten"),
 		// because the member may still hold locks in them.
 		entries map[PartitionID]*entry
-		fetched []*entry // the entries to fetch from; only ever replaced, so that fetches can share it
-		cursor  int      // where in fetched the next fetch begins
-		fetches []*fetch // that have not finished
+		fetched []*entry   // the entries to fetch from; only ever replaced, so that fetches can share it
+		cursor  int        // where in fetched the next fetch begins
+		fetches []*fetch   // that have not finished
+		pace    share.Pace // of a member of a queue
 
 		// release is how the member's records are released once the session has ended and its
 		// fetches have finished. It is nil while the session is open.

@@ -36,6 +36,9 @@ func newSingleUseSession(key sessionKey) *session {
 		// no records, it then repeats short waits, which must be cheap.
 		skipsResetCheck: req.Fetch != nil && req.Fetch.MaxWait > 0,
 	}
+	if req.IsRenewing {
+		s.member |= share.Renewing
+	}
 	s.mu.nextEpoch = req.Epoch
 	s.mu.entries = make(map[PartitionID]*entry)
 	return s

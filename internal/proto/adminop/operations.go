@@ -65,6 +65,8 @@ var (
 	DescribeQueue = Op[wire.DescribeQueueRequest, []wire.QueuePartitionState]{Name: "DescribeQueue"}
 	// Redrive makes finished records deliverable to a share group again.
 	Redrive = Op[wire.RedriveRequest, wire.RedriveResponse]{Name: "Redrive"}
+	// PurgeQueue finishes the waiting records of a share group.
+	PurgeQueue = Op[wire.PurgeQueueRequest, int64]{Name: "PurgeQueue"}
 )
 
 // Mirrors, in the cluster that receives the copy.

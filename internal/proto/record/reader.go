@@ -93,6 +93,30 @@ func (b Batch) excerpts(c *Codecs, read excerptReader) iter.Seq2[Excerpt, error]
 	}
 }
 
+// FindHeaders visits the value of the last header with a key in each record that has one, until visit
+// returns false. It looks at the first 1,000 headers of the records of up to 16 MiB. Like FindTimestamp,
+// it may wait, and may return ErrUnreadable.
+func (b Batch) FindHeaders(c *Codecs, key string, visit func(moldau.Offset, moldau.Timestamp, []byte) bool) error {
+	if b.Codec() != Uncompressed {
+		defer c.admit(b).Release(1)
+	}
+	for r, err := range b.Excerpts(c, Limits{RecordBytes: 16 << 20, Headers: 1000}) {
+		if err != nil {
+			return err
+		}
+		last := -1
+		for i, h := range r.Headers {
+			if string(h.Key) == key {
+				last = i
+			}
+		}
+		if last >= 0 && !visit(r.Offset, r.Timestamp, r.Headers[last].Value) {
+			break
+		}
+	}
+	return nil
+}
+
 // FindTimestamp returns the offset and timestamp of the first record of b whose timestamp is at
 // least ts and whose offset is in [from, end). It uses bounded memory, and may wait, because c
 // limits how many batches are decompressed at a time. It returns ErrUnreadable if the records

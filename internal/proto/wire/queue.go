@@ -13,6 +13,16 @@ import (
 // can acknowledge them. A broker without this extension answers SHARE_SESSION_NOT_FOUND.
 const NoShareSession int32 = math.MinInt32
 
+// LockTerms is the value of LockTermsTag.
+type LockTerms struct {
+	LockMs  int32  `json:"lockMs"`            // of new and renewed locks, up to the group's lock duration
+	DelayMs *int32 `json:"delayMs,omitempty"` // of released records, in place of the backoff
+	Client  string `json:"client"`            // the address of the client for which a proxy acts
+}
+
+// QueueLocksMax limits the locks that the description of a queue or of one of its partitions lists.
+const QueueLocksMax = 10
+
 // The limits of one request.
 const (
 	QueuePartitionsMax = 32
@@ -37,11 +47,11 @@ func (r DescribeQueueRequest) GroupID() string { return r.Group }
 
 // QueueCounts divides the unfinished offsets of a share group by their state.
 type QueueCounts struct {
-	// Ready also includes the offsets that the broker has not examined yet. Some of those may turn out to
-	// be delayed, or to hold no record.
+	// Ready also includes the offsets that the broker has not examined, as those beyond a queue's
+	// look-ahead. Some of those may turn out to be delayed, or to hold no record.
 	Ready    int64 `json:"ready"`
 	InFlight int64 `json:"inFlight"` // locked by a member
-	// Delayed records wait for a backoff, the group's delay, an earlier record of their key or an open transaction.
+	// Delayed records wait for a backoff, a delay, an earlier record of their key or an open transaction.
 	Delayed            int64 `json:"delayed"`
 	AwaitingDeadLetter int64 `json:"awaitingDeadLetter"` // failed, and their dead letters are not written yet
 	// ExpiredUnread counts the offsets that the log deleted before the group had finished them.
@@ -58,8 +68,29 @@ type QueuePartitionState struct {
 	// Oldest is the timestamp of the unfinished record with the lowest offset, or negative if there is none.
 	Oldest moldau.Timestamp `json:"oldestTimestamp"`
 	// Blockage says why the queue does not reach its later records, which count as delayed.
-	Blockage string `json:"blockage,omitempty"`
+	Blockage    string      `json:"blockage,omitempty"`
+	IsPaused    bool        `json:"isPaused,omitempty"`
+	OldestLocks []QueueLock `json:"oldestLocks,omitempty"`
 }
+
+// QueueLock describes consecutive records that one client holds.
+type QueueLock struct {
+	First      moldau.Offset `json:"firstOffset"`
+	Last       moldau.Offset `json:"lastOffset"`
+	Holder     string        `json:"holder"`     // its client ID and address
+	AgeSeconds float64       `json:"ageSeconds"` // since the delivery, or since the leader has changed
+}
+
+// PurgeQueueRequest finishes the records below End that a share group has not locked. It can be repeated.
+// The response is their number.
+type PurgeQueueRequest struct {
+	Group string `json:"group"`
+	QueuePartition
+	End moldau.Offset `json:"endOffset"`
+}
+
+// GroupID returns the group on which the caller needs permission.
+func (r PurgeQueueRequest) GroupID() string { return r.Group }
 
 // RedriveRequest makes finished offsets deliverable again to one share group. An offset that is still
 // deliverable stays as it is, so the request can be repeated.

@@ -13,7 +13,8 @@ type ShareFetchResponse struct {
 	Code          errcode.Code
 	Message       string // empty for null
 	LockTimeoutMs int32
-	KeepsLocks    bool // see KeepLocksTag
+	KeepsLocks    bool  // see KeepLocksTag
+	JobTimeoutMs  int32 // see JobTimeoutTag; 0 omits it
 	// Partitions has the partitions of each topic next to each other.
 	Partitions []ShareFetchResult
 	Endpoints  []NodeEndpoint // of the leaders that the partitions name
@@ -66,13 +67,25 @@ func (r *ShareFetchResponse) AppendTo(dst []byte) ([]byte, []Splice) {
 	for _, node := range r.Endpoints {
 		a.endpoint(node)
 	}
-	if r.KeepsLocks {
-		a.tagCount(1)
-		a.tag(KeepLocksTag, 0 /* size */)
-	} else {
-		a.tagCount(0)
-	}
+	a.shareFetchTags(r)
 	return a.buf, splices
+}
+
+func (a *appender) shareFetchTags(r *ShareFetchResponse) {
+	count := 0
+	for _, isSet := range [...]bool{r.KeepsLocks, r.JobTimeoutMs != 0} {
+		if isSet {
+			count++
+		}
+	}
+	a.tagCount(count)
+	if r.KeepsLocks {
+		a.tag(KeepLocksTag, 0 /* size */)
+	}
+	if r.JobTimeoutMs != 0 {
+		a.tag(JobTimeoutTag, 4 /* size */)
+		a.int32(r.JobTimeoutMs)
+	}
 }
 
 // countFirstTopic returns how many results belong to the topic of the first one.

@@ -30,6 +30,12 @@ const (
 	// renews its locks every few seconds, and follows them to a new leader. In a response, it says that
 	// the next leader will keep them.
 	KeepLocksTag = 10095
+	// LockTermsTag of a ShareFetch or ShareAcknowledge request with NoShareSession holds LockTerms as JSON.
+	// It implies KeepLocksTag.
+	LockTermsTag = 10096
+	// JobTimeoutTag of a ShareFetch response tells a member with KeepLocksTag the lock duration of its
+	// queue, which its own short locks do not show. It holds milliseconds, as 4 bytes.
+	JobTimeoutTag = 10097
 )
 
 // The fields that add data to the requests between nodes.

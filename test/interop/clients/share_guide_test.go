@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -25,7 +26,7 @@ class CheckedConsumer(confluent_kafka.ShareConsumer):
         if self.errors:
             raise confluent_kafka.KafkaException(self.errors.pop())
         messages = super().poll(timeout)
-        assert len(messages) <= 10, f"a poll has returned {len(messages)} records"
+        assert len(messages) <= 100, f"a poll has returned {len(messages)} records"
         return messages
 confluent_kafka.ShareConsumer = CheckedConsumer
 address = sys.argv[1]
@@ -68,6 +69,53 @@ func TestSpringCodeOfTheQueueGuide(t *testing.T) {
 	})
 }
 
+// The slow job outlasts its shortened lock and a SIGTERM.
+func TestNodeCodeOfTheQueueGuide(t *testing.T) {
+	const prelude = `let hasFailed = false;
+async function handle(job) {
+  if (!hasFailed) { hasFailed = true; throw new Error('the first attempt fails'); }
+  process.kill(process.pid, 'SIGTERM');
+  await sleep(7000);
+  console.log(job);
+}
+`
+	if _, err := exec.LookPath("node"); err != nil {
+		peers.SkipOrFail(t, err)
+	}
+	subject.SkipIfExternal(t)
+	t.Parallel()
+	broker, _, rest := subject.StartWithHTTPAPIs(t, "group.share.min.record.lock.duration.ms=1000")
+	run := func(line string) string {
+		stdout, stderr, status := subject.RunCommand(t, append(strings.Fields(line), "-b", broker.Address)...)
+		if status != 0 {
+			t.Fatal(stderr)
+		}
+		return stdout
+	}
+	run("queue create jobs --backoff 0 --lock-duration 5s")
+	job := &kgo.Record{Topic: "jobs", Value: []byte("job")}
+	if err := franzClient(t, broker.Address).ProduceSync(t.Context(), job).FirstErr(); err != nil {
+		t.Fatal(err)
+	}
+	code := strings.Replace(guideCode(t, "http/node-worker.md", "js"), "http://localhost:8082", "http://127.0.0.1:1,"+rest, 1)
+	code = strings.Replace(code, "import { handle } from './handle.mjs';", prelude, 1)
+	output := runProgram(t, nil, "node", "--input-type=module", "-e", code)
+	counts := strings.Join(strings.Fields(run("queue list")), " ")
+	if output != "job\n" || !strings.HasSuffix(counts, "jobs 0 0 0 0 0 -") {
+		t.Errorf("the worker has printed %q, and left %s", output, counts)
+	}
+}
+
+func guideCode(t *testing.T, page, language string) string {
+	text, err := os.ReadFile("../../../docs/develop/" + page)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, code, _ := strings.Cut(string(text), "```"+language+"\n")
+	code, _, _ = strings.Cut(code, "```")
+	return code
+}
+
 // testGuideWorker passes the guide's code in a language to run, which returns the worker's output. The
 // worker prints each job, except that it fails at the job "last", and exits when it gets that again.
 func testGuideWorker(t *testing.T, language string, run func(code, address string) string) {
@@ -76,12 +124,7 @@ func testGuideWorker(t *testing.T, language string, run func(code, address strin
 	}
 	subject.SkipIfExternal(t)
 	t.Parallel()
-	guide, err := os.ReadFile("../../../docs/develop/queues/client-workers.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, code, _ := strings.Cut(string(guide), "```"+language+"\n")
-	code, _, _ = strings.Cut(code, "```")
+	code := guideCode(t, "queues/client-workers.md", language)
 	address := subject.StartCluster(t, 1,
 		"offsets.topic.num.partitions=1",
 		"share.coordinator.state.topic.num.partitions=1")[0].Address

@@ -130,6 +130,18 @@ func TestPromotionKeepsTheStateOfJobs(t *testing.T) {
 	}
 }
 
+func TestMirrorLeavesALocalQueueAlone(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, subject.StartNode(t).Address)
+	r.startTarget()
+	r.runAt(r.sourceAddress, "", "queue", "create", "jobs", "--attempts", "9")
+	r.runAt(r.targetAddress, "", "queue", "create", "jobs", "--topic", "own", "--dead-letter-topic", "dlq.own")
+	r.write(r.source, "jobs")
+	r.expect("create prod", 0, "other queues have their names here: jobs")
+	r.expect("promote prod --wait 1m", 0, "2 of 2 topics promoted")
+	r.runAt(r.targetAddress, `(?ms)^topics +own$.*dlq.own$.*^attempts +5$`, "queue", "describe", "jobs")
+}
+
 func TestConfigsAreCopiedOrListed(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, subject.StartNode(t, "min.insync.replicas=3").Address)

@@ -44,6 +44,7 @@ export function queuesPage(page) {
         value: (q) => q.name,
         cell: (q) => [
           link('queue', { name: q.name }, q.name),
+          q.isPaused && [' ', badge('Paused', 'warn')],
           q.problems.length > 0 && [' ', badge('Incomplete', 'warn')],
         ],
       },
@@ -67,7 +68,7 @@ export function queuesPage(page) {
 
 export function queuePage(page) {
   const { name = '' } = page.params;
-  const status = slot((isIdle) => isIdle && badge('No consumers'));
+  const status = slot((text) => text && badge(text));
   const problems = slot(
     (texts) => texts.length > 0 && notice('warn', 'The numbers are incomplete', bulletList(texts, { limit: 5 })),
   );
@@ -88,6 +89,17 @@ export function queuePage(page) {
       numeric('End offset', (p) => p.endOffset),
       ...[...counts, ...troubles].map(([title, key]) => numeric(title, (p) => p[key])),
       numeric('Oldest', (p) => p.oldestSeconds, duration),
+    ],
+  });
+  const locks = table({
+    none: ['No locks', 'No worker holds a record.'],
+    columns: [
+      { name: 'Holder', value: (l) => l.holder },
+      { name: 'Topic', value: (l) => l.topic, cell: (l) => topicLink(l.topic) },
+      numeric('Partition', (l) => l.partition),
+      numeric('First offset', (l) => l.firstOffset),
+      numeric('Last offset', (l) => l.lastOffset),
+      numeric('Age', (l) => l.ageSeconds, duration),
     ],
   });
   const configs = table({
@@ -112,13 +124,14 @@ export function queuePage(page) {
     totals,
     page.tabs(
       ['partitions', 'Partitions', () => partitions],
+      ['locks', 'Oldest locks', () => locks],
       ['dead', 'Dead letters', () => deadLetters],
       ['configs', 'Configuration', () => configs],
     ),
   );
   page.poll(async () => {
     const queue = await get('queue', { name });
-    status.update(queue.members === 0);
+    status.update(queue.isPaused ? 'Paused' : queue.members + queue.inFlight === 0 && 'No consumers');
     redriveButton.hidden = !queue.deadLetterTopic;
     problems.update(queue.problems);
     const blocked = queue.partitions.filter((p) => p.blockage);
@@ -131,6 +144,7 @@ export function queuePage(page) {
       ['Oldest', duration(queue.oldestSeconds)],
     ]);
     partitions.update(queue.partitions);
+    locks.update(queue.oldestLocks);
     configs.update(queue.configs);
     deadLetters.update(queue.deadLetterTopic);
   });

@@ -127,7 +127,7 @@ func (c *Client) DoAll(ctx context.Context, reqs []staterecord.ShareRequest) []s
 
 // Find returns the share partitions that this broker coordinates and whose state matches. It waits
 // for the coordinator's event loops, one after another.
-func (c *Client) Find(matches func(*staterecord.ShareState) bool) (keys []staterecord.ShareKey) {
+func (c *Client) Find(matches func(staterecord.ShareKey, *staterecord.ShareState) bool) (keys []staterecord.ShareKey) {
 	c.opt.Coordinator.Each(func(_ int32, s *sharestate.States) { keys = append(keys, s.Find(matches)...) })
 	return keys
 }

@@ -106,7 +106,7 @@ tests:
         eval_time: 5m
         exp_samples:
           - {labels: '{job="moldau-old"}', value: 1}
-  - name: queues that are abandoned, stuck, busy with a long job, delayed, advancing and empty
+  - name: queues that are abandoned, stuck, busy with a long job, hung, retrying, paused, delayed, advancing and empty
     interval: 1m
     input_series:
       - {series: 'kafka_topic_partition_current_offset{job="moldau", topic="t", partition="0"}', values: 500x30}
@@ -117,6 +117,23 @@ tests:
       - {series: 'moldau_queue_oldest_offset{job="moldau", group="busy", topic="t", partition="0"}', values: 0x30}
       - {series: 'moldau_queue_ready_records{job="moldau", group="busy", topic="t"}', values: 499x30}
       - {series: 'moldau_queue_in_flight_records{job="moldau", group="busy", topic="t"}', values: 1x30}
+      - {series: 'moldau_queue_oldest_lock_age_seconds{job="moldau", group="busy", topic="t"}', values: 1+60x30}
+      - {series: 'moldau_queue_lock_duration_seconds{job="moldau", group="busy", topic="t"}', values: 7200x30}
+      - {series: 'moldau_queue_oldest_offset{job="moldau", group="hung", topic="t", partition="0"}', values: 0x30}
+      - {series: 'moldau_queue_ready_records{job="moldau", group="hung", topic="t"}', values: 9x30}
+      - {series: 'moldau_queue_in_flight_records{job="moldau", group="hung", topic="t"}', values: 1x30}
+      - {series: 'moldau_queue_lock_duration_seconds{job="moldau", group="hung", topic="t"}', values: 1800x30}
+      - {series: 'moldau_queue_oldest_lock_age_seconds{job="moldau", group="hung", topic="t"}', values: 1+59x30}
+      - {series: 'moldau_queue_delayed_records{job="moldau", group="hung", topic="t"}', values: 0x30}
+      - {series: 'moldau_queue_oldest_offset{job="moldau", group="retrying", topic="t", partition="0"}', values: 0x30}
+      - {series: 'moldau_queue_ready_records{job="moldau", group="retrying", topic="t"}', values: 9x30}
+      - {series: 'moldau_queue_in_flight_records{job="moldau", group="retrying", topic="t"}', values: 1x30}
+      - {series: 'moldau_queue_lock_duration_seconds{job="moldau", group="retrying", topic="t"}', values: 1800x30}
+      - {series: 'moldau_queue_oldest_lock_age_seconds{job="moldau", group="retrying", topic="t"}', values: 1x30}
+      - {series: 'moldau_queue_accepted_records{job="moldau", group="retrying", topic="t"}', values: 0+5x30}
+      - {series: 'moldau_queue_oldest_offset{job="moldau", group="paused", topic="t", partition="0"}', values: 0x30}
+      - {series: 'moldau_queue_paused{job="moldau", group="paused", topic="t"}', values: 1x30}
+      - {series: 'moldau_queue_in_flight_records{job="moldau", group="delayed", topic="t"}', values: 0x30}
       - {series: 'moldau_queue_oldest_offset{job="moldau", group="delayed", topic="t", partition="0"}', values: 0x30}
       - {series: 'moldau_queue_ready_records{job="moldau", group="delayed", topic="t"}', values: 0x30}
       - {series: 'moldau_queue_oldest_offset{job="moldau", group="advancing", topic="t", partition="0"}', values: 0+1x30}
@@ -128,6 +145,11 @@ tests:
         exp_samples:
           - {labels: '{alertname="MoldauQueueStalled", group="abandoned"}', value: 1}
           - {labels: '{alertname="MoldauQueueStalled", group="stuck"}', value: 1}
+          - {labels: '{alertname="MoldauQueueStalled", group="hung"}', value: 1}
+      - expr: sum(moldau_queue_backlog{group="hung"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{}', value: 10}
   - name: records expire in a queue in use and in an abandoned one, and after they were finished
     interval: 1m
     input_series:

@@ -1,0 +1,38 @@
+package cli
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestPauseAndPurge(t *testing.T) {
+	s := newQueueShell(t, 1)
+	s.refuses("queue pause jobs", "queue jobs does not exist")
+	s.do("queue create jobs --attempts 100")
+	s.do("queue create audit --topic jobs --use-existing")
+	s.mustRun("a\nb\n", "produce", "jobs")
+	s.mustRun("c\n", "produce", "jobs", "-H", "moldau.delay.ms=600000")
+	s.check(s.consumer("jobs", "jobs", 1).PollRecords(t.Context(), 1).Err())
+	s.do("queue pause jobs")
+	if got := s.do("queue describe jobs"); !strings.Contains(got, "(paused)") || !strings.Contains(got, "kgo at 127.0.0.1") {
+		t.Error(got)
+	}
+	if got := s.do("queue purge jobs --yes"); got != "jobs: 2 records purged, 1 left in flight\n" {
+		t.Error(got)
+	}
+	s.awaitCounts("audit", "ready=2 delayed=1")
+	s.do("queue resume jobs")
+	s.mustRun("d\n", "produce", "jobs")
+	if r := s.work("--max 1", "cat"); strings.TrimSpace(r.stdout) != "d" {
+		t.Errorf("%+v", r)
+	}
+}
+
+func TestCommandTimesOutAfterTheLockDuration(t *testing.T) {
+	s := newQueueShell(t, 1)
+	s.do("queue create jobs --lock-duration 3s")
+	s.mustRun("a\n", "produce", "jobs")
+	if r := s.work("--max 1", "sleep 600"); !strings.Contains(r.stderr, "the queue's lock duration of 3s") {
+		t.Errorf("%+v", r)
+	}
+}

@@ -1,0 +1,82 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/adminop"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// SetQueuePaused stops or resumes the deliveries of a queue, which must exist. It needs DESCRIBE and
+// ALTER_CONFIGS on the group.
+func (cl *Client) SetQueuePaused(ctx context.Context, name string, isPaused bool) error {
+	if _, err := cl.findShareGroup(ctx, name); err != nil {
+		return err
+	}
+	change := map[string]*string{pausedKey: nil}
+	if isPaused {
+		change[pausedKey] = new("true")
+	}
+	if err := cl.alterGroupConfigs(ctx, name, change); err != nil {
+		return err
+	}
+	cl.AwaitPropagation(ctx)
+	return nil
+}
+
+// PurgedQueue is the result of PurgeQueue.
+type PurgedQueue struct {
+	Name     string `json:"name"`
+	Purged   int64  `json:"purged"`
+	InFlight int64  `json:"inFlight"` // when the purge began; these were left to their workers
+}
+
+// PurgeQueue finishes the ready and delayed records of a queue without delivering them. It first calls
+// confirm with their number, unless that is 0, and spares the records that arrive later. The topic and
+// its other groups are not affected. It needs ALTER_CONFIGS on the group and READ on the topics.
+func (cl *Client) PurgeQueue(ctx context.Context, name string, confirm func(records int64) error) (PurgedQueue, error) {
+	q, err := cl.FindQueue(ctx, name)
+	if err != nil {
+		return PurgedQueue{}, err
+	}
+	d := cl.CountQueue(ctx, q, time.Now())
+	result := PurgedQueue{Name: name, InFlight: d.InFlight}
+	if d.IsPartial {
+		return result, fmt.Errorf("nothing was purged, because %s", d.Problems[0])
+	}
+	if d.Ready+d.Delayed == 0 {
+		return result, nil
+	}
+	if err := confirm(d.Ready + d.Delayed); err != nil {
+		return result, err
+	}
+	for _, p := range d.Partitions {
+		purged, err := cl.purgePartition(ctx, name, p)
+		if err != nil {
+			return result, fmt.Errorf("purged %d records, but not partition %d of %s: %w",
+				result.Purged, p.Partition, p.Topic, err)
+		}
+		result.Purged += purged
+	}
+	return result, nil
+}
+
+func (cl *Client) purgePartition(ctx context.Context, queue string, p QueuePartition) (int64, error) {
+	if p.Unfinished() == 0 {
+		return 0, nil
+	}
+	if p.Start == nil {
+		return 0, &Error{
+			Message: "no worker has asked for its records yet",
+			Hint:    "pause the queue, start a worker, and repeat the command",
+		}
+	}
+	return callLeader(ctx, cl, p.Leader, adminop.PurgeQueue, wire.PurgeQueueRequest{
+		Group:          queue,
+		QueuePartition: wire.QueuePartition{TopicID: p.topicID, Partition: p.Partition},
+		End:            moldau.Offset(*p.End),
+	})
+}

@@ -1,0 +1,81 @@
+package share
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/saturate"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/proto/staterecord"
+)
+
+const (
+	// DelayHeader makes a queue deliver a record no earlier than this long after its timestamp. The value
+	// is milliseconds in decimal digits. Every leader derives the same time from it, so it is not stored.
+	DelayHeader = "moldau.delay.ms"
+	// DelayMax limits the delay of one record, because waiting records fill the window.
+	DelayMax = 15 * time.Minute
+)
+
+// A recordDelay is the DelayHeader of one record.
+type recordDelay struct {
+	offset    moldau.Offset
+	timestamp moldau.Timestamp
+	delay     time.Duration
+	problem   string // or ""
+}
+
+func parseDelay(value []byte) (delay time.Duration, problem string) {
+	ms, err := strconv.ParseUint(string(value), 10, 32) // the maximum if it is out of range
+	switch {
+	case errors.Is(err, strconv.ErrSyntax):
+		return 0, "is not milliseconds in decimal digits, and counts as none"
+	case ms > uint64(DelayMax.Milliseconds()):
+		return DelayMax, "exceeds 15 minutes, and counts as that"
+	}
+	return time.Duration(ms) * time.Millisecond, ""
+}
+
+// addDelays must precede the extents of b. Records that cannot be decoded have no delay.
+func (sc *Scan) addDelays(b record.Batch, codecs *record.Codecs) {
+	_ = b.FindHeaders(codecs, DelayHeader, func(offset moldau.Offset, timestamp moldau.Timestamp, value []byte) bool {
+		if offset >= sc.next {
+			d := recordDelay{offset: offset, timestamp: timestamp}
+			d.delay, d.problem = parseDelay(value)
+			sc.delays = append(sc.delays, d)
+		}
+		return len(sc.delays) < windowMax+lookAheadMax // later records lie beyond the window
+	})
+}
+
+// applyDelays applies those from first to before end, whose records are about to be examined. It
+// returns the later ones.
+func (p *Partition) applyDelays(delays []recordDelay, first, end moldau.Offset) []recordDelay {
+	for ; len(delays) > 0 && delays[0].offset < end; delays = delays[1:] {
+		if d := delays[0]; d.offset >= first {
+			p.update(d.offset, d.offset+1, func(s *span) { p.applyDelay(s, d) })
+		}
+	}
+	return delays
+}
+
+func (p *Partition) applyDelay(s *span, d recordDelay) {
+	if s.isExamined || s.state != staterecord.Available || s.deliveryCount > 0 {
+		return
+	}
+	var age time.Duration
+	if d.timestamp > 0 && d.timestamp < p.clusterTime {
+		age = saturate.Millis(p.clusterTime - d.timestamp)
+	}
+	s.due = p.dueIn(d.delay - age)
+	if d.problem != "" {
+		p.stats.InvalidDelays++
+		p.delayWarning = fmt.Sprintf("the header %s at offset %d %s", DelayHeader, d.offset, d.problem)
+	}
+}
+
+// DelayWarning describes the last invalid DelayHeader since Load, or is empty.
+func (p *Partition) DelayWarning() string { return p.delayWarning }
