@@ -80,6 +80,11 @@ func benchmarks() []benchmark {
 			run:     queues.RunJobs,
 		},
 		{
+			name:    "workers",
+			summary: "default workers with instant jobs, and idle HTTP workers, against another build",
+			run:     queues.RunWorkers,
+		},
+		{
 			name:    "schemas",
 			summary: "the schema registry against Apicurio, HTTP produce, and schema ID validation",
 			run:     schemas.Run,

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/moldau/moldau/bench/subject"
 	"github.com/moldau/moldau/internal/client/loadgen"
@@ -24,6 +25,17 @@ type broker struct {
 	stop      func()
 }
 
+func (b *broker) cpuTime() (total time.Duration, _ error) {
+	for _, p := range b.processes {
+		cpu, err := p.CPUTime()
+		if err != nil {
+			return 0, err
+		}
+		total += cpu
+	}
+	return total, nil
+}
+
 // createQueue creates the topic of a queue. The AMQP clients create their queues themselves.
 func (b *broker) createQueue(ctx context.Context, name string, partitions int, config map[string]string) error {
 	if b.protocol != kafka {
@@ -37,7 +49,7 @@ func (s *session) startBroker(ctx context.Context, name string, nodes int, dir s
 	o := subject.Options{
 		Moldau:   s.Moldau,
 		Heap:     s.Heap,
-		Settings: []string{"log.retention.check.interval.ms=1000", "log.segment.delete.delay.ms=1000"},
+		Settings: promptRetention(),
 	}
 	switch {
 	case name == rabbitmq:
@@ -48,6 +60,10 @@ func (s *session) startBroker(ctx context.Context, name string, nodes int, dir s
 		return startSyncingNode(ctx, name, o, dir)
 	}
 	return startCluster(ctx, name, o, dir)
+}
+
+func promptRetention() []string {
+	return []string{"log.retention.check.interval.ms=1000", "log.segment.delete.delay.ms=1000"}
 }
 
 func startCluster(ctx context.Context, name string, o subject.Options, dir string) (*broker, error) {

@@ -60,11 +60,7 @@ func (s *session) compareJobs(ctx context.Context, r *jobsResult) (err error) {
 		return err
 	}
 	defer os.RemoveAll(s.dir)
-	s.peersProgram, err = subject.Build(filepath.Join(s.dir, "queues"), "test" /* module */, "./support/peers/queues")
-	if err == nil && s.Moldau == "" {
-		s.Moldau, err = subject.Build(filepath.Join(s.dir, moldau), "." /* module */, "./cmd/moldau")
-	}
-	if err != nil {
+	if err := s.buildPrograms(); err != nil {
 		return err
 	}
 	for _, name := range s.subjects() {
@@ -76,6 +72,14 @@ func (s *session) compareJobs(ctx context.Context, r *jobsResult) (err error) {
 		}
 	}
 	return nil
+}
+
+func (s *session) buildPrograms() (err error) {
+	s.peersProgram, err = subject.Build(filepath.Join(s.dir, "queues"), "test" /* module */, "./support/peers/queues")
+	if err == nil && s.Moldau == "" {
+		s.Moldau, err = subject.Build(filepath.Join(s.dir, moldau), "." /* module */, "./cmd/moldau")
+	}
+	return err
 }
 
 // measureJobs adds a run on a new broker to r.

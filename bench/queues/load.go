@@ -124,12 +124,8 @@ func (l *load) sample() (total round, err error) {
 	if total.records, err = l.nextCount(); err != nil {
 		return total, err
 	}
-	for _, p := range l.broker.processes {
-		cpu, err := p.CPUTime()
-		if err != nil {
-			return total, err
-		}
-		total.brokerCPU += cpu
+	if total.brokerCPU, err = l.broker.cpuTime(); err != nil {
+		return total, err
 	}
 	total.clientCPU, err = l.clients.CPUTime()
 	return total, err

@@ -3,6 +3,7 @@ package queues
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"text/tabwriter"
 
@@ -25,6 +26,7 @@ type comparison struct {
 	BrokerCPU  *row     `json:"broker_cpu"`
 	ClientCPU  *row     `json:"client_cpu"`
 	Memory     *row     `json:"backlog_memory,omitempty"`
+	IdleCPU    *row     `json:"idle_http_cpu,omitempty"`
 }
 
 // row is one metric. Its targets bound the ratio of Moldau's median to that of each other subject,
@@ -66,11 +68,8 @@ func newSingleNodeComparison() *comparison {
 }
 
 func (c *comparison) rows() []*row {
-	rows := []*row{c.Throughput, c.BrokerCPU, c.ClientCPU}
-	if c.Memory != nil {
-		rows = append(rows, c.Memory)
-	}
-	return rows
+	rows := []*row{c.Throughput, c.BrokerCPU, c.ClientCPU, c.Memory, c.IdleCPU}
+	return slices.DeleteFunc(rows, func(r *row) bool { return r == nil })
 }
 
 // peers returns the subjects with which Moldau is compared.

@@ -140,6 +140,9 @@ func (s *session) measureSubject(ctx context.Context, c *comparison, name string
 			return fmt.Errorf("backlog: %w", err)
 		}
 	}
+	if err := b.createQueue(ctx, "flow", s.partitions, flowRetention()); err != nil {
+		return err
+	}
 	return s.measureFlow(ctx, b, c)
 }
 
@@ -165,11 +168,8 @@ func flowRetention() map[string]string {
 	return map[string]string{"retention.bytes": "134217728", "segment.bytes": "134217728"} // 128 MiB
 }
 
-// measureFlow measures throughput and CPU time while the consumers keep up with the producer.
+// measureFlow measures throughput and CPU time while the consumers of "flow" keep up with the producer.
 func (s *session) measureFlow(ctx context.Context, b *broker, c *comparison) error {
-	if err := b.createQueue(ctx, "flow", s.partitions, flowRetention()); err != nil {
-		return err
-	}
 	l, err := s.startLoad(ctx, b, "flow")
 	if err != nil {
 		return err
