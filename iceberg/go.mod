@@ -16,6 +16,7 @@ require (
 	github.com/moldau/moldau v0.0.0-00010101000000-000000000000
 	github.com/twmb/avro v1.11.0
 	github.com/twmb/franz-go v1.22.5
+	golang.org/x/sync v0.25.0
 	google.golang.org/protobuf v1.36.12
 )
 
@@ -113,7 +114,6 @@ require (
 	golang.org/x/image v0.49.0 // indirect
 	golang.org/x/net v0.65.0 // indirect
 	golang.org/x/oauth2 v0.38.0 // indirect
-	golang.org/x/sync v0.25.0 // indirect
 	golang.org/x/sys v0.51.0 // indirect
 	golang.org/x/term v0.49.0 // indirect
 	golang.org/x/text v0.45.0 // indirect

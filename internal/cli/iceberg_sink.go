@@ -3,7 +3,6 @@ package cli
 import (
 	"cmp"
 	"context"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -19,7 +18,6 @@ import (
 type icebergFlags struct {
 	connector.IcebergOptions
 	topics         []string
-	columns        []string
 	catalogConfig  string
 	until          string
 	noMaintenance  bool
@@ -34,7 +32,7 @@ func newIcebergSink(c *cli, sink IcebergSink) *cobra.Command {
 		Long: `Write the committed records of each topic to an Iceberg table, and maintain the table. The rows
 and the offsets commit together, so no record is lost or written twice.
 
-Avro and Protobuf get their columns from the schema registry. Other values go to the column "value",
+Values with a schema get their columns from the registry. Other values go to the column "value",
 and --column extracts fields of JSON. A record that does not fit stops its table, while the others
 continue. Further copies with the same NAME stand by.
 
@@ -63,12 +61,12 @@ variables, such as AWS_ACCESS_KEY_ID and AWS_ENDPOINT_URL.`,
 	}
 	flags := cmd.Flags()
 	flags.SortFlags = false
-	flags.StringSliceVar(&f.topics, "topics", nil, "topics to write, each as TOPIC or TOPIC=TABLE")
+	flags.StringSliceVar(&f.topics, "topics", nil, "topics to write, each as TOPIC, TOPIC=TABLE or a pattern with *")
 	flags.StringVar(&f.Warehouse, "warehouse", "",
 		"directory or s3://BUCKET/PREFIX for the tables; with --catalog, the name of its warehouse")
 	flags.StringVar(&f.Catalog, "catalog", "", "URL of a REST catalog, in which NAME is the default namespace")
 	flags.StringVar(&f.catalogConfig, "catalog-config", "", "properties file for the catalog, such as token=SECRET")
-	flags.StringArrayVar(&f.columns, "column", nil, "declare a column as TOPIC.FIELD=TYPE (repeatable)")
+	flags.StringArrayVar(&f.Declarations, "column", nil, "declare a column as TOPIC.FIELD=TYPE (repeatable)")
 	flags.BoolVar(&f.ReplaceColumns, "replace-columns", false,
 		"rename a column that conflicts with --column to FIELD_old, and add the declared one")
 	flags.BoolVar(&f.Upsert, "upsert", false, "keep the last row of each key; a tombstone deletes it")
@@ -101,56 +99,40 @@ func (f *icebergFlags) resolve(name string) error {
 	if f.noMaintenance {
 		f.MaintenanceInterval = 0
 	}
+	if f.Catalog != "" {
+		f.Namespace = name
+	}
+	return f.resolveTopics()
+}
+
+func (f *icebergFlags) resolveTopics() error {
+	var names []string
 	for _, entry := range f.topics {
-		if err := f.addRoute(entry, name); err != nil {
-			return err
+		topic, table, hasTable := strings.Cut(entry, "=")
+		names = append(names, topic)
+		switch {
+		case connector.IsPattern(topic) && hasTable:
+			return usagef("the pattern %q in --topics cannot name a table", entry)
+		case connector.IsPattern(topic):
+			f.Patterns = append(f.Patterns, topic)
+		case topic == "" || (hasTable && table == "") || !connector.IsIcebergTableName(cmp.Or(table, topic)):
+			return usagef("invalid entry %q in --topics; expected TOPIC[=TABLE], with letters, digits and ._-", entry)
+		default:
+			f.Routes = append(f.Routes, connector.IcebergRoute{Topic: topic, Table: table})
 		}
 	}
-	for _, declaration := range f.columns {
-		if err := f.addColumn(declaration); err != nil {
-			return err
+	for i, named := range f.Routes {
+		route := f.Route(named.Topic, named.Table, nil /* known */)
+		overlaps := func(r connector.IcebergRoute) bool { return r.Topic == route.Topic || r.Table == route.Table }
+		if slices.ContainsFunc(f.Routes[:i], overlaps) {
+			return usagef("the entry %q in --topics repeats a topic or a table; name each once", route.Topic)
+		}
+		f.Routes[i] = route
+	}
+	for _, declaration := range f.Declarations {
+		if !slices.ContainsFunc(names, func(name string) bool { return connector.Matches(name+".*", declaration) }) {
+			return usagef("--column %q starts with none of the topics; expected TOPIC.FIELD=TYPE", declaration)
 		}
 	}
-	return nil
-}
-
-// icebergTableName excludes slashes, because maintenance deletes unknown files in a table's folder.
-var icebergTableName = regexp.MustCompile(`^[\w-][\w.-]*$`)
-
-func (f *icebergFlags) addRoute(entry, namespace string) error {
-	topic, table, hasTable := strings.Cut(entry, "=")
-	if !hasTable {
-		table = topic
-	}
-	if topic == "" || !icebergTableName.MatchString(table) {
-		return usagef("invalid entry %q in --topics; expected TOPIC[=TABLE], with letters, digits and ._-", entry)
-	}
-	if f.Catalog != "" && !hasTable {
-		table = strings.NewReplacer(".", "_", "-", "_").Replace(table)
-	}
-	if f.Catalog != "" && !strings.Contains(table, ".") {
-		table = namespace + "." + table
-	}
-	overlaps := func(r connector.IcebergRoute) bool { return r.Topic == topic || r.Table == table }
-	if slices.ContainsFunc(f.Routes, overlaps) {
-		return usagef("the entry %q in --topics repeats a topic or a table; name each once", entry)
-	}
-	f.Routes = append(f.Routes, connector.IcebergRoute{Topic: topic, Table: table})
-	return nil
-}
-
-// addColumn gives a declaration to the longest topic that it starts with, because topics contain dots.
-func (f *icebergFlags) addColumn(declaration string) error {
-	var best *connector.IcebergRoute
-	for i, route := range f.Routes {
-		isLonger := best == nil || len(route.Topic) > len(best.Topic)
-		if isLonger && strings.HasPrefix(declaration, route.Topic+".") {
-			best = &f.Routes[i]
-		}
-	}
-	if best == nil {
-		return usagef("--column %q starts with none of the topics; expected TOPIC.FIELD=TYPE", declaration)
-	}
-	best.Columns = append(best.Columns, strings.TrimPrefix(declaration, best.Topic+"."))
 	return nil
 }

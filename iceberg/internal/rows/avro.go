@@ -37,6 +37,10 @@ func avroNodeShape(n *avro.SchemaNode) *shape {
 	if t := avroLogicalType(n); t != nil {
 		return newPrimitive(t)
 	}
+	connectName, _ := n.Props["connect.name"].(string)
+	if s := connectShape(connectName); s != nil {
+		return s
+	}
 	switch n.Type {
 	case "boolean", "int", "long", "float", "double", "string":
 		return newPrimitive(parseType(n.Type))

@@ -18,6 +18,7 @@ const (
 	offsetColumn    = ownPrefix + "offset"
 	TimestampColumn = ownPrefix + "timestamp"
 	KeyColumn       = ownPrefix + "key"
+	keyJSONColumn   = ownPrefix + "key_json"
 	headersColumn   = ownPrefix + "headers"
 	tombstoneColumn = ownPrefix + "tombstone"
 	errorColumn     = ownPrefix + "error"

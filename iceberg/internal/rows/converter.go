@@ -6,13 +6,17 @@
 package rows
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
 	"github.com/apache/iceberg-go"
+	"github.com/go-json-experiment/json/jsontext"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau"
@@ -42,6 +46,12 @@ type Converter struct {
 	table    *shape
 	sources  map[sourceKey]source // that have been compared with table
 	parser   parser
+
+	// hasBinaryKeys says that a key has only seemed to start with a schema ID, as a small integer does.
+	hasBinaryKeys bool
+	// emptyPaths are the declared columns that are null in all values since TakeEmptyColumns. It is nil
+	// before the first of those.
+	emptyPaths [][]string
 
 	// These follow from table.
 	wholeValue   string // see wholeValueColumn
@@ -85,38 +95,83 @@ func (c *Converter) CheckDeclared() error {
 }
 
 // Convert returns the row of a record, which borrows from it. The error is an InvalidError, a
-// SchemaChange, a TypeChange, or that of a registry that is unavailable.
+// SchemaChange, a TypeChange, or that of a registry that is unavailable. With the first, the row has
+// the fields that fit.
 func (c *Converter) Convert(ctx context.Context, r *kgo.Record) (Row, error) {
 	row := c.newRow(r)
-	if r.Value == nil {
-		return row, nil
-	}
 	headers := make(serde.Headers, len(r.Headers))
 	for i, h := range r.Headers {
 		headers[i] = moldau.Header{Key: []byte(h.Key), Value: h.Value}
 	}
-	origin := serde.Context{Topic: r.Topic, Headers: &headers}
-	if _, hasSchema := registry.SchemaIDOf(origin, r.Value); !hasSchema || c.declared.isOpaque {
-		return row, c.setPlainValue(row, r.Value)
+	err := c.setKey(ctx, row, serde.Context{Topic: r.Topic, Key: true, Headers: &headers}, r.Key)
+	if err != nil || r.Value == nil {
+		return row, err
 	}
-	value, err := c.schemas.ToJSON(ctx, origin, r.Value)
-	switch {
-	case errors.Is(err, serde.ErrTemporary), errors.Is(err, recordjson.ErrNoRegistry), ctx.Err() != nil:
-		return nil, errors.Join(err, ctx.Err())
-	case err != nil:
-		return nil, InvalidError{err}
-	case value.Type == "JSON":
-		return row, c.setPlainValue(row, value.JSON)
+	if err := c.setValue(ctx, row, serde.Context{Topic: r.Topic, Headers: &headers}, r.Value); err != nil {
+		return row, err
 	}
-	return row, c.setTypedValue(row, value)
+	if c.emptyPaths == nil {
+		c.emptyPaths = slices.Clone(c.declared.paths)
+	}
+	c.emptyPaths = slices.DeleteFunc(c.emptyPaths, func(path []string) bool { return c.table.hasValue(row, path) })
+	return row, nil
 }
 
-// ConvertInvalid returns a row with the raw value of a record and the reason, or a SchemaChange.
-func (c *Converter) ConvertInvalid(r *kgo.Record, reason error) (Row, error) {
+// TakeEmptyColumns returns the declared columns that none of the values since its last call has had.
+func (c *Converter) TakeEmptyColumns() (names []string) {
+	for _, path := range c.emptyPaths {
+		names = append(names, strings.Join(path, "."))
+	}
+	c.emptyPaths = nil
+	return names
+}
+
+// setKey adds the JSON of a key that has a schema. A key that cannot be decoded is still a valid key.
+func (c *Converter) setKey(ctx context.Context, row Row, origin serde.Context, key []byte) error {
+	id, hasSchema := registry.SchemaIDOf(origin, key)
+	if !hasSchema || id == "0" || c.hasBinaryKeys || c.declared.isOpaque {
+		return nil
+	}
+	hasColumn := c.table.field(keyJSONColumn) != nil
+	decoded, err := c.schemas.ToJSON(ctx, origin, key)
+	switch {
+	case errors.Is(err, serde.ErrTemporary), ctx.Err() != nil:
+		return errors.Join(err, ctx.Err())
+	case err != nil:
+		c.hasBinaryKeys = !hasColumn
+	case !hasColumn:
+		return c.require(newStruct(field{keyJSONColumn, newPrimitive(iceberg.StringType{})}))
+	default:
+		text := jsontext.Value(bytes.ToValidUTF8(decoded.JSON, []byte("?")))
+		_ = text.Compact() // Protobuf's JSON has random spaces; invalid JSON stays as it is
+		c.set(row, keyJSONColumn, string(text))
+	}
+	return nil
+}
+
+func (c *Converter) setValue(ctx context.Context, row Row, origin serde.Context, raw []byte) error {
+	if _, hasSchema := registry.SchemaIDOf(origin, raw); !hasSchema || c.declared.isOpaque {
+		return c.setPlainValue(row, raw, nil /* source */)
+	}
+	value, err := c.schemas.ToJSON(ctx, origin, raw)
+	switch {
+	case errors.Is(err, serde.ErrTemporary), errors.Is(err, recordjson.ErrNoRegistry), ctx.Err() != nil:
+		return errors.Join(err, ctx.Err())
+	case err != nil:
+		return InvalidError{err}
+	}
+	return c.setTypedValue(row, value)
+}
+
+// ConvertInvalid is like Convert, but adds the raw value and the reason in place of an InvalidError.
+func (c *Converter) ConvertInvalid(ctx context.Context, r *kgo.Record, reason error) (Row, error) {
 	if err := c.require(invalidColumns()); err != nil {
 		return nil, err
 	}
-	row := c.newRow(r)
+	row, err := c.Convert(ctx, r)
+	if err != nil && !errors.As(err, new(InvalidError)) {
+		return nil, err
+	}
 	c.set(row, errorColumn, strings.ToValidUTF8(reason.Error(), "?"))
 	c.set(row, rawColumn, nullable(r.Value))
 	return row, nil
@@ -171,7 +226,7 @@ func (c *Converter) setTypedValue(row Row, value registry.Transcoded) error {
 	key := sourceKey{value.SchemaID, value.Message}
 	s, isKnown := c.sources[key]
 	if !isKnown {
-		s = newSource(value)
+		s = c.newSource(value)
 		if s.err == nil {
 			s.err = c.require(c.declared.override(s.shape))
 		}
@@ -180,17 +235,23 @@ func (c *Converter) setTypedValue(row Row, value registry.Transcoded) error {
 	if s.err != nil {
 		return s.err
 	}
+	if value.Type == "JSON" {
+		return c.setPlainValue(row, value.JSON, s.shape)
+	}
 	if s.isScalar {
 		value.JSON = fmt.Appendf(nil, `{%q:%s}`, valueColumn, value.JSON)
 	}
 	return c.parser.parseRow(row, value.JSON, c.table, s.shape, false /* ignoresUnknown */)
 }
 
-func newSource(value registry.Transcoded) (s source) {
+func (c *Converter) newSource(value registry.Transcoded) (s source) {
 	var err error
-	if value.Type == "AVRO" {
+	switch value.Type {
+	case "JSON":
+		return source{shape: c.withWholeValue(jsonSchemaShape(value.Schema))}
+	case "AVRO":
 		s.shape, err = avroShape(value.Schema)
-	} else {
+	default:
 		s.shape, err = protobufShape(value.Schema, value.Message)
 	}
 	if err == nil {
@@ -205,9 +266,10 @@ func newSource(value registry.Transcoded) (s source) {
 	return s
 }
 
-// setPlainValue keeps a value without a schema whole, and fills any other columns from its JSON. A
-// table that began with a schema has no column for the whole value. It accepts JSON with known fields.
-func (c *Converter) setPlainValue(row Row, value []byte) error {
+// setPlainValue keeps a value whole, and fills any other columns from its JSON. source is its JSON
+// Schema, which may not name all fields, or nil. A table that began with another schema
+// has no column for the whole value. It accepts JSON with known fields.
+func (c *Converter) setPlainValue(row Row, value []byte, source *shape) (err error) {
 	if !c.acceptsPlain {
 		if err := c.require(c.plainColumns(value)); err != nil {
 			return err
@@ -215,32 +277,39 @@ func (c *Converter) setPlainValue(row Row, value []byte) error {
 		c.acceptsPlain = true
 	}
 	whole := c.wholeValue
-	if c.hasFields {
-		if err := c.parser.parseRow(row, value, c.table, nil /* source */, whole != ""); err != nil {
-			return err
-		}
+	if !utf8.Valid(value) && (c.hasFields || c.table.field(whole).is(iceberg.StringType{})) {
+		return InvalidError{inField(cmp.Or(whole, valueColumn), errors.New("binary data does not fit the type string"))}
 	}
-	if !utf8.Valid(value) && c.table.field(whole).is(iceberg.StringType{}) {
-		return InvalidError{inField(whole, errors.New("binary data does not fit the type string"))}
+	if c.hasFields {
+		err = c.parser.parseRow(row, value, c.table, source, whole != "")
 	}
 	c.set(row, whole, value)
-	return nil
+	return err
 }
 
 // plainColumns returns the columns for values without a schema, of which first is the first.
 func (c *Converter) plainColumns(first []byte) *shape {
-	whole := field{valueColumn, newPrimitive(iceberg.StringType{})}
 	switch {
 	case c.declared.isOpaque:
-		whole.shape = newPrimitive(iceberg.BinaryType{})
+		return c.declared.override(newStruct(field{valueColumn, newPrimitive(iceberg.BinaryType{})}))
 	case c.table.countValueColumns("") > 0:
 		return c.declared.override(c.table)
-	case c.declared.columns.field(valueColumn) != nil:
-		whole.name = spareValueColumn
 	case c.declared.columns == nil && !recordjson.IsText(first):
-		whole.shape = newPrimitive(iceberg.BinaryType{})
+		return newStruct(field{valueColumn, newPrimitive(iceberg.BinaryType{})})
 	}
-	return c.declared.override(newStruct(whole))
+	return c.declared.override(c.withWholeValue(newStruct()))
+}
+
+// withWholeValue puts the column for the whole value before the fields, unless the table has begun.
+func (c *Converter) withWholeValue(fields *shape) *shape {
+	if c.table.countValueColumns("") > 0 {
+		return fields
+	}
+	whole := field{valueColumn, newPrimitive(iceberg.StringType{})}
+	if c.declared.override(fields).field(valueColumn) != nil {
+		whole.name = spareValueColumn
+	}
+	return newStruct(append([]field{whole}, fields.fields...)...)
 }
 
 // wholeValueColumn returns the name of the column for a value without a schema, or "". It precedes

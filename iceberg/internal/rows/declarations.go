@@ -13,8 +13,9 @@ const decimalPrecisionMax = 38
 
 // Declarations are the column types that the user has chosen for a topic.
 type Declarations struct {
-	columns  *shape // nil if there are none
-	isOpaque bool   // values are binary, even if they seem to start with a schema ID
+	columns  *shape     // nil if there are none
+	paths    [][]string // of the columns
+	isOpaque bool       // values are binary, even if they seem to start with a schema ID
 }
 
 // ParseDeclarations parses entries such as total=decimal(12,2) and customer.id=long.
@@ -40,6 +41,7 @@ func ParseDeclarations(entries []string) (Declarations, error) {
 			return d, err
 		}
 		d.columns = overlay(d.columns, column)
+		d.paths = append(d.paths, path)
 	}
 	return d, nil
 }
@@ -72,6 +74,8 @@ type Conflict struct {
 	Type string   // of the column
 	// FreeName is a name that the column can take, to make room for the declared one.
 	FreeName string
+	// IsConvertible says that the declared type holds the values of the column.
+	IsConvertible bool
 }
 
 // Conflicts compares the declarations with a table.
@@ -101,7 +105,9 @@ func findConflicts(path []string, parent, declared *shape) (found []Conflict) {
 			for parent.field(name) != nil {
 				name += "_old"
 			}
-			found = append(found, Conflict{Path: columnPath, Type: column.String(), FreeName: name})
+			conflict := Conflict{Path: columnPath, Type: column.String(), FreeName: name}
+			conflict.IsConvertible = isSameName && commonType(column.shape, f.shape).is(f.primitive)
+			found = append(found, conflict)
 		}
 	}
 	return found
@@ -126,4 +132,17 @@ func overlay(base, top *shape) *shape {
 		base = base.with(field{f.name, overlay(base.field(f.name), f.shape)})
 	}
 	return base
+}
+
+// hasValue reports whether a value of this type has something other than null at a path.
+func (s *shape) hasValue(value any, path []string) bool {
+	row, isNested := value.(Row)
+	switch {
+	case len(path) == 0 || !isNested:
+		return len(path) == 0 && value != nil
+	case s.element != nil: // the keys of a map are not nested
+		return slices.ContainsFunc(row, func(element any) bool { return s.element.hasValue(element, path) })
+	}
+	i, ok := s.indexes[path[0]]
+	return ok && s.fields[i].hasValue(row[i], path[1:])
 }

@@ -2,6 +2,7 @@ package rows
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -17,12 +18,15 @@ type parser struct {
 	decoder        jsontext.Decoder
 	unquoted       []byte // valid until the next call of unquote
 	ignoresUnknown bool
+	misfit         error // about the first value that was left out
 }
 
-// parseRow sets the columns that the object in text has. It returns an InvalidError.
+// parseRow sets the columns that the object in text has. After an InvalidError, those that fit are set.
 func (p *parser) parseRow(row Row, text []byte, table, source *shape, ignoresUnknown bool) error {
 	p.input = *bytes.NewBuffer(text)
-	p.decoder.Reset(&p.input)
+	// The caller checks the bytes. JavaScript also writes half of a surrogate pair as an escape.
+	p.decoder.Reset(&p.input, jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
+	p.misfit = nil
 	p.ignoresUnknown = ignoresUnknown
 	if p.decoder.PeekKind() != '{' {
 		return InvalidError{fmt.Errorf("the value %.40q is not a JSON object", text)}
@@ -32,6 +36,9 @@ func (p *parser) parseRow(row Row, text []byte, table, source *shape, ignoresUnk
 	}
 	if _, err := p.decoder.ReadToken(); err != io.EOF {
 		return InvalidError{errors.New("text follows the JSON object")}
+	}
+	if p.misfit != nil {
+		return InvalidError{p.misfit}
 	}
 	return nil
 }
@@ -51,41 +58,85 @@ func (p *parser) parseValue(column, source *shape) (any, error) {
 		return nil, err
 	}
 	isJSON := text.Kind() != '"' || (source != nil && source.isJSON)
-	if isJSON && column.is(iceberg.StringType{}) {
+	if isJSON && column.is(iceberg.StringType{}) && !source.isTimeOfDay() {
 		text = text.Clone()
 		err := text.Compact() // Protobuf's JSON has random spaces
 		return string(text), err
 	}
-	value, ok := parsePrimitive(column.primitive, string(p.unquote(text)))
-	if !ok {
-		return nil, fmt.Errorf("%.60s does not fit the type %v%s", text, column, exampleOf(column.primitive))
+	if value, ok := parsePrimitive(column, source, string(p.unquote(text))); ok {
+		return value, nil
 	}
-	return value, nil
+	p.misfit = cmp.Or(p.misfit, fmt.Errorf("%.60s does not fit the type %v%s",
+		text, column, exampleOf(column.primitive)))
+	return nil, nil
 }
 
 func (p *parser) parseStruct(row Row, column, source *shape, isTable bool) error {
-	return p.parseObject(source, func(name []byte) (err error) {
-		i, isKnown := column.indexes[string(name)]
-		isOwn := isTable && bytes.HasPrefix(name, []byte(ownPrefix))
-		if !isKnown || isOwn {
-			if p.ignoresUnknown {
-				return p.decoder.SkipValue()
-			}
-			return inField(string(name), errors.New("the table has no column for it"))
+	return p.parseObject(source, func(name []byte) error {
+		if isTable && bytes.HasPrefix(name, []byte(ownPrefix)) {
+			return p.skipUnknown(name)
 		}
-		f := column.fields[i]
-		if row[i], err = p.parseValue(f.shape, source.field(f.name)); err != nil {
-			return inField(f.name, err)
-		}
-		return nil
+		return p.parseMember(row, column, source, name)
 	})
 }
 
+func (p *parser) skipUnknown(name []byte) error {
+	if !p.ignoresUnknown {
+		p.misfit = cmp.Or(p.misfit, inField(string(name), errors.New("the table has no column for it")))
+	}
+	return p.decoder.SkipValue()
+}
+
+// parseMember sets a field of a struct. The name a.b also stands for the field b of a. Of a repeated
+// name, the last value counts, and objects are merged.
+func (p *parser) parseMember(row Row, column, source *shape, name []byte) (err error) {
+	i, isKnown := column.indexes[string(name)]
+	var rest []byte
+	if !isKnown {
+		var first []byte
+		first, rest, _ = bytes.Cut(name, []byte("."))
+		i, isKnown = column.indexes[string(first)]
+		if !isKnown || column.fields[i].kind != structKind {
+			return p.skipUnknown(name)
+		}
+	}
+	f := column.fields[i]
+	hadMisfit := p.misfit != nil
+	switch {
+	case rest != nil:
+		err = p.parseMember(row.structAt(i, f.shape), f.shape, source.field(f.name), rest)
+	case f.kind == structKind && p.decoder.PeekKind() == '{':
+		err = p.parseStruct(row.structAt(i, f.shape), f.shape, source.field(f.name), false /* isTable */)
+	default:
+		row[i], err = p.parseValue(f.shape, source.field(f.name))
+	}
+	if err != nil {
+		row[i] = nil
+		return inField(f.name, err)
+	}
+	if p.misfit != nil && !hadMisfit {
+		p.misfit = inField(f.name, p.misfit)
+	}
+	return nil
+}
+
+// structAt returns the value of a field that is a struct, which it adds if necessary.
+func (r Row) structAt(i int, field *shape) Row {
+	if r[i] == nil {
+		r[i] = make(Row, len(field.fields))
+	}
+	return r[i].(Row)
+}
+
 func (p *parser) parseMap(column, source *shape) (entries Row, err error) {
-	err = p.parseObject(source, func(name []byte) error {
+	indexes := map[string]int{} // readers fail on a repeated key
+	err = p.parseObject(source, func(name []byte) (err error) {
 		key := string(name)
-		value, err := p.parseValue(column.element, elementOf(source))
-		entries = append(entries, key, value)
+		if _, isRepeated := indexes[key]; !isRepeated {
+			entries = append(entries, key, nil)
+			indexes[key] = len(entries) - 1
+		}
+		entries[indexes[key]], err = p.parseValue(column.element, elementOf(source))
 		return err
 	})
 	return entries, err
@@ -147,6 +198,6 @@ func (p *parser) unquote(text jsontext.Value) []byte {
 	if bytes.IndexByte(text, '\\') < 0 {
 		return text[1 : len(text)-1]
 	}
-	p.unquoted, _ = jsontext.AppendUnquote(p.unquoted[:0], text) // the decoder has validated it
+	p.unquoted, _ = jsontext.AppendUnquote(p.unquoted[:0], text) // it replaces half of a surrogate pair
 	return p.unquoted
 }

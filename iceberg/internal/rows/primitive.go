@@ -5,16 +5,18 @@ import (
 	"math/big"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/apache/arrow-go/v18/arrow/decimal128"
 	"github.com/apache/iceberg-go"
 )
 
-// parsePrimitive converts a JSON literal or the content of a string to a value of a Row.
-func parsePrimitive(t iceberg.Type, text string) (value any, ok bool) {
-	switch t := t.(type) {
+// parsePrimitive converts a JSON literal or the content of a string to a value of a Row. source may be nil.
+func parsePrimitive(column, source *shape, text string) (value any, ok bool) {
+	switch t := column.primitive.(type) {
 	case iceberg.StringType:
+		if source.isTimeOfDay() {
+			return formatTimeOfDay(text, source.unit.Length)
+		}
 		return text, true
 	case iceberg.BooleanType:
 		return text == "true", text == "true" || text == "false"
@@ -28,14 +30,8 @@ func parsePrimitive(t iceberg.Type, text string) (value any, ok bool) {
 		return parseFloat(text, 64)
 	case iceberg.DecimalType:
 		return parseDecimal(text, t)
-	case iceberg.DateType:
-		const secondsPerDay = 24 * 60 * 60
-		day, err := time.Parse(time.DateOnly, text)
-		return day.Unix() / secondsPerDay, err == nil
-	case iceberg.TimestampType:
-		return parseTimestamp(text, "", "Z", "+00:00", "+0000", "+00")
-	case iceberg.TimestampTzType:
-		return parseTimestamp(text, "Z07:00", "Z0700", "Z07")
+	case iceberg.DateType, iceberg.TimestampType, iceberg.TimestampTzType:
+		return parseTime(column, source, text)
 	case iceberg.BinaryType:
 		b, err := base64.StdEncoding.DecodeString(text)
 		return b, err == nil
@@ -49,9 +45,9 @@ func exampleOf(t iceberg.Type) string {
 	case iceberg.DateType:
 		return `, such as "2027-01-31"`
 	case iceberg.TimestampType:
-		return `, such as "2027-01-31T12:00:00" or milliseconds since 1970`
+		return `, such as "2027-01-31T12:00:00" or a Unix time`
 	case iceberg.TimestampTzType:
-		return `, which needs a zone as in "2027-01-31T12:00:00+01:00", or milliseconds since 1970`
+		return `, which needs a zone as in "2027-01-31T12:00:00+01:00", or a Unix time`
 	case iceberg.BinaryType:
 		return ", which is in base64"
 	}
@@ -122,24 +118,4 @@ func shiftPoint(text string, places int) (digits string, ok bool) {
 
 func isDigits(text string) bool {
 	return text != "" && !strings.ContainsFunc(text, func(r rune) bool { return r < '0' || r > '9' })
-}
-
-// parseTimestamp drops nanoseconds, which version 2 of Iceberg cannot hold.
-func parseTimestamp(text string, zoneLayouts ...string) (micros int64, ok bool) {
-	if isDigits(text) {
-		// Outside the years 1973 to 5138, the number is more likely in seconds or microseconds.
-		const millisMin, millisMax = 1e11, 1e14
-		millis, err := strconv.ParseInt(text, 10, 64)
-		isPlausible := millis == 0 || (millisMin <= millis && millis < millisMax)
-		return millis * 1000, err == nil && isPlausible
-	}
-	text = strings.Replace(text, " ", "T", 1)
-	for _, layout := range []string{"2006-01-02T15:04:05", "2006-01-02T15:04"} {
-		for _, zone := range zoneLayouts {
-			if t, err := time.Parse(layout+zone, text); err == nil {
-				return t.UnixMicro(), true
-			}
-		}
-	}
-	return 0, false
 }

@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/apache/iceberg-go"
+
+	"github.com/moldau/moldau/internal/client/connector"
 )
 
 type kind string
@@ -30,6 +32,10 @@ type shape struct {
 	isJSON bool
 	// branch is the name of an optional Avro type. The transcoder may wrap a value in an object with it.
 	branch string
+	// unit is set for a time that is written as a number.
+	unit connector.TimeUnit
+	// isLoose marks a type of JSON Schema. It yields to a column that was once declared.
+	isLoose bool
 }
 
 type field struct {
@@ -141,11 +147,13 @@ func merge(column, values *shape) (*shape, error) {
 	if column == nil {
 		column = &shape{kind: values.kind, primitive: values.primitive}
 	}
-	switch {
-	case holds(column, values):
+	switch common := commonType(column, values); {
+	case holds(column, values), common != nil && column.is(common.primitive):
 		return column, nil
-	case widens(column, values):
-		return values, nil
+	case common != nil && widens(column, common):
+		return common, nil
+	case common != nil:
+		return nil, TypeChange{from: column, to: common, IsConvertible: true}
 	case column.kind != values.kind || column.kind == primitiveKind:
 		return nil, TypeChange{from: column, to: values}
 	case column.kind == structKind:
@@ -156,24 +164,6 @@ func merge(column, values *shape) (*shape, error) {
 		return column, err
 	}
 	return &shape{kind: column.kind, element: element}, nil
-}
-
-// TypeChange is the error for a field whose column cannot take its new type.
-type TypeChange struct {
-	Path     string
-	from, to *shape
-}
-
-func (c TypeChange) Error() string {
-	return fmt.Sprintf("field %s: its column has the type %v, which Iceberg cannot change to %v", c.Path, c.from, c.to)
-}
-
-// Declaration returns FIELD=TYPE for a column that holds the new values.
-func (c TypeChange) Declaration() string {
-	if c.to.kind != primitiveKind {
-		return c.Path + "=string"
-	}
-	return c.Path + "=" + c.to.String()
 }
 
 func mergeStructs(column, values *shape) (*shape, error) {
@@ -201,10 +191,13 @@ func holds(column, values *shape) bool {
 		return true
 	case column.is(iceberg.StringType{}): // also an empty message that has gained fields
 		return !values.is(iceberg.BinaryType{})
-	case column.is(iceberg.Float64Type{}) && (values.is(iceberg.Int32Type{}) || values.is(iceberg.Int64Type{})):
+	case values.unit.Length != 0 && column.isInteger(): // the table keeps it as a number
 		return true
+	case values.isLoose && column.kind == primitiveKind:
+		isNumber := values.isInteger() || values.is(iceberg.Float64Type{})
+		return !isNumber || !column.isInteger()
 	}
-	return values.kind == primitiveKind && (column.is(values.primitive) || widens(values, column))
+	return values.kind == primitiveKind && column.is(values.primitive)
 }
 
 // widens reports whether version 2 of Iceberg's specification allows a type promotion.

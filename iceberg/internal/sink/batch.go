@@ -16,6 +16,10 @@ import (
 const (
 	appendBytesMax = 128 << 20 // of one commit
 	chunkBytesMax  = 1 << 20   // of the rows that go to the Parquet writer together
+	// firstChunkBytesMax saves a quiet table the memory of an open file.
+	firstChunkBytesMax = 4 << 20
+	// scatteredChunkBytesMax is for rows of more than openDaysMax days, each of which gets its own file.
+	scatteredChunkBytesMax = 32 << 20
 )
 
 // openDaysMax limits the open files of a table, which has one for each day.
@@ -28,22 +32,31 @@ const commitFilesMax = 1000
 type batch interface {
 	add(ctx context.Context, r *kgo.Record, row rows.Row) error
 	isFull() bool
+	// memory estimates the bytes that a commit would free.
+	memory() int
 	// finish writes the files that apply the batch to the current version of its table.
 	finish(ctx context.Context, current *table.Table) (files, error)
 	// discard waits for the batch's goroutines, after the context of add has ended.
 	discard()
 }
 
-type files struct{ data, deletes []iceberg.DataFile }
+type files struct{ data, deletes, replacedDeletes []iceberg.DataFile }
 
-func newBatch(t *table.Table, isUpsert bool) (batch, error) {
+// newBatch takes the index of an upsert table, or nil.
+func newBatch(t *table.Table, index *keyIndex) (batch, error) {
 	schema, err := arrowSchema(t)
 	if err != nil {
 		return nil, err
 	}
-	b := &appendBatch{table: t, chunk: rows.NewBuilder(schema), chunkDays: map[int64]bool{}, openDays: map[int64]bool{}}
-	if isUpsert {
-		return &upsertBatch{appendBatch: b, latest: map[string]change{}}, nil
+	b := &appendBatch{
+		table:     t,
+		isByDay:   !t.Spec().IsUnpartitioned(),
+		chunk:     rows.NewBuilder(schema),
+		chunkDays: map[int64]bool{},
+		openDays:  map[int64]bool{},
+	}
+	if index != nil {
+		return &upsertBatch{appendBatch: b, index: index, latest: map[keyHash]change{}}, nil
 	}
 	return b, nil
 }
@@ -60,8 +73,9 @@ func sizeOf(r *kgo.Record, row rows.Row) int {
 
 // appendBatch compresses its rows chunk by chunk.
 type appendBatch struct {
-	table *table.Table
-	bytes int
+	table   *table.Table
+	isByDay bool
+	bytes   int
 
 	chunk      rows.Builder
 	chunkBytes int
@@ -79,22 +93,39 @@ func (b *appendBatch) isFull() bool {
 func (b *appendBatch) add(ctx context.Context, r *kgo.Record, row rows.Row) error {
 	b.chunk.Append(row)
 	b.chunkBytes += sizeOf(r, row)
-	micros, _ := rows.Timestamp(r) // the count of days need not be exact
-	b.chunkDays[micros/(24*time.Hour).Microseconds()] = true
-	if b.chunkBytes < chunkBytesMax {
+	if b.isByDay {
+		micros, _ := rows.Timestamp(r) // the count of days need not be exact
+		b.chunkDays[micros/(24*time.Hour).Microseconds()] = true
+	}
+	if b.chunkBytes < b.chunkLimit() {
 		return nil
 	}
 	return b.writeChunk(ctx)
 }
 
+func (b *appendBatch) chunkLimit() int {
+	switch {
+	case len(b.chunkDays) > openDaysMax:
+		return scatteredChunkBytesMax
+	case b.writer == nil:
+		return firstChunkBytesMax
+	}
+	return chunkBytesMax
+}
+
+func (b *appendBatch) memory() int {
+	const compression = 4
+	return 2*b.chunkBytes + len(b.openDays)*rowGroupBytes + b.bytes/compression
+}
+
 func (b *appendBatch) writeChunk(ctx context.Context) error {
 	chunk := b.chunk.NewRecordBatch()
-	b.chunk.ReserveLike(chunk)
+	if b.chunkLimit() == chunkBytesMax {
+		b.chunk.ReserveLike(chunk)
+	}
 	b.bytes += b.chunkBytes
 	b.chunkBytes = 0
-	if !b.table.Spec().IsUnpartitioned() {
-		maps.Copy(b.openDays, b.chunkDays)
-	}
+	maps.Copy(b.openDays, b.chunkDays)
 	clear(b.chunkDays)
 	if len(b.openDays) <= openDaysMax {
 		if b.writer == nil {

@@ -2,7 +2,9 @@ package sink
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/apache/iceberg-go"
@@ -18,8 +20,11 @@ const replaceHint = "--replace-columns, which keeps the earlier values in a colu
 func (s *session) applyDeclarations(ctx context.Context) error {
 	for _, conflict := range s.declared.Conflicts(s.table.Schema()) {
 		name := strings.Join(conflict.Path, ".")
+		if s.Upsert && conflict.IsConvertible && !s.ReplaceColumns {
+			continue // CheckDeclared asks for it
+		}
 		if !s.ReplaceColumns {
-			return connector.Stopf("add "+replaceHint,
+			return connector.Stopf("add "+replaceHint+s.refillHint(),
 				"--column conflicts with the table's column %s of the type %s", name, conflict.Type)
 		}
 		err := s.updateSchema(ctx, func(u *table.UpdateSchema) { u.RenameColumn(conflict.Path, conflict.FreeName) })
@@ -29,16 +34,59 @@ func (s *session) applyDeclarations(ctx context.Context) error {
 		s.log.Info("renamed a column", "from", name, "to", conflict.FreeName)
 	}
 	_, err := s.withColumns(ctx, func() (rows.Row, error) { return nil, s.converter.CheckDeclared() })
+	if change, ok := errors.AsType[rows.TypeChange](err); ok {
+		return connector.Stopf(s.typeChangeHint(change), "%v", err)
+	}
 	return err
 }
 
-// changeSchema adds and widens columns. It first commits the batch, whose rows have the old ones.
-func (s *session) changeSchema(ctx context.Context, wanted *iceberg.Schema) error {
+func (s *session) typeChangeHint(change rows.TypeChange) string {
+	return fmt.Sprintf("restart with --column '%s.%s' %s%s", s.Topic, change.Declaration(), replaceHint, s.refillHint())
+}
+
+// refillHint says how the rows of an upsert table get values in a new column.
+func (s *session) refillHint() string {
+	if !s.Upsert {
+		return ""
+	}
+	hint := ", and with --keep-invalid for unread records of the old type; then write all keys again to fill the column"
+	if source, name, _ := strings.Cut(s.Topic, "."); strings.Contains(name, ".") {
+		hint += fmt.Sprintf(", for a PostgreSQL source with: moldau pg resync %s --tables %s", source, name)
+	}
+	return hint
+}
+
+// warnOfEmptyColumns follows a commit. It warns once of each column.
+func (s *session) warnOfEmptyColumns() {
+	for _, name := range s.converter.TakeEmptyColumns() {
+		if !slices.Contains(s.warnedColumns, name) {
+			s.warnedColumns = append(s.warnedColumns, name)
+			s.log.Warn("no record of this commit has a declared column; check its spelling in --column", "column", name)
+		}
+	}
+}
+
+// changeColumns does what an error of the converter asks for, if the table allows it. It first commits
+// the batch, whose rows have the old columns.
+func (s *session) changeColumns(ctx context.Context, cause error) error {
+	addition, isAddition := errors.AsType[rows.SchemaChange](cause)
+	change, _ := errors.AsType[rows.TypeChange](cause)
+	isConversion := s.Upsert && change.IsConvertible
+	if !isAddition && !isConversion {
+		return nil
+	}
 	if s.batch != nil {
 		if err := s.commit(ctx); err != nil {
 			return err
 		}
 	}
+	if isConversion {
+		return s.convertColumn(ctx, change)
+	}
+	return s.addColumns(ctx, addition.Schema)
+}
+
+func (s *session) addColumns(ctx context.Context, wanted *iceberg.Schema) error {
 	before := s.table.Schema()
 	if err := s.updateSchema(ctx, func(u *table.UpdateSchema) { u.UnionByNameWith(wanted) }); err != nil {
 		return err

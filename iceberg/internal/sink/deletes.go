@@ -4,8 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
-	"errors"
-	"maps"
+	"io"
 	"slices"
 	"strings"
 
@@ -15,6 +14,7 @@ import (
 	"github.com/apache/arrow-go/v18/parquet"
 	"github.com/apache/arrow-go/v18/parquet/compress"
 	"github.com/apache/arrow-go/v18/parquet/file"
+	"github.com/apache/arrow-go/v18/parquet/metadata"
 	"github.com/apache/arrow-go/v18/parquet/pqarrow"
 	"github.com/apache/iceberg-go"
 	icebergio "github.com/apache/iceberg-go/io"
@@ -79,25 +79,57 @@ func (s rowSet) addFile(ctx context.Context, store icebergio.IO, location string
 	return chunks.Err()
 }
 
-// writeDeletes writes a position delete file for an unpartitioned table.
-func writeDeletes(ctx context.Context, t *table.Table, deleted rowSet) (iceberg.DataFile, error) {
-	var encoded bytes.Buffer
-	properties := parquet.NewWriterProperties(parquet.WithCompression(compress.Codecs.Zstd))
-	writer, err := pqarrow.NewFileWriter(table.PositionalDeleteArrowSchema, &encoded, properties,
-		pqarrow.DefaultWriterProps())
+// countUsers returns the number of data files to which each delete file may apply, by its path.
+func countUsers(tasks []table.FileScanTask) map[string]int {
+	users := map[string]int{}
+	for _, task := range tasks {
+		for _, deletes := range task.DeleteFiles {
+			users[deletes.FilePath()]++
+		}
+	}
+	return users
+}
+
+// encodeDeletes writes the positions in ascending order, as the specification demands.
+func encodeDeletes(w io.Writer, path string, deleted *roaring64.Bitmap) (*metadata.FileMetaData, error) {
+	properties := parquet.NewWriterProperties(
+		parquet.WithCompression(compress.Codecs.Zstd),
+		parquet.WithCompressionLevel(1),
+		parquet.WithDictionaryFor("pos", false),
+		parquet.WithDataPageSize(pageBytes/8),
+	)
+	writer, err := pqarrow.NewFileWriter(table.PositionalDeleteArrowSchema, w, properties, pqarrow.DefaultWriterProps())
 	if err != nil {
 		return nil, err
 	}
 	builder := rows.NewBuilder(table.PositionalDeleteArrowSchema)
-	for _, path := range slices.Sorted(maps.Keys(deleted)) { // the specification demands this order
-		for _, position := range deleted[path].ToArray() {
-			builder.Append(rows.Row{path, int64(position)})
+	paths := builder.Field(0).(*array.StringBuilder)
+	for positions := range slices.Chunk(deleted.ToArray(), scanRows) {
+		builder.Reserve(len(positions))
+		paths.ReserveData(len(positions) * len(path))
+		for _, position := range positions {
+			paths.Append(path)
+			builder.Field(1).(*array.Int64Builder).Append(int64(position))
+		}
+		if err := writer.WriteBuffered(builder.NewRecordBatch()); err != nil {
+			return nil, err
 		}
 	}
-	if err := errors.Join(writer.Write(builder.NewRecordBatch()), writer.Close()); err != nil {
+	if err := writer.Close(); err != nil {
 		return nil, err
 	}
-	metadata, err := writer.FileMetadata()
+	return writer.FileMetadata()
+}
+
+// writeDeletes writes the position delete file of an unpartitioned data file, unless it would be empty.
+func writeDeletes(
+	ctx context.Context, t *table.Table, path string, deleted *roaring64.Bitmap,
+) ([]iceberg.DataFile, error) {
+	if deleted.IsEmpty() {
+		return nil, nil
+	}
+	var encoded bytes.Buffer
+	footer, err := encodeDeletes(&encoded, path, deleted)
 	if err != nil {
 		return nil, err
 	}
@@ -113,14 +145,15 @@ func writeDeletes(ctx context.Context, t *table.Table, deleted rowSet) (iceberg.
 	if err := store.(icebergio.WriteFileIO).WriteFile(location, encoded.Bytes()); err != nil {
 		return nil, err
 	}
-	return table.DataFileFromMetadata(table.DataFileArgs{
+	written, err := table.DataFileFromMetadata(table.DataFileArgs{
 		Schema:     iceberg.PositionalDeleteSchema,
 		Spec:       t.Spec(),
 		Format:     iceberg.ParquetFile,
-		Metadata:   metadata,
+		Metadata:   footer,
 		FilePath:   location,
 		FileSize:   int64(encoded.Len()),
 		Content:    iceberg.EntryContentPosDeletes,
 		Properties: iceberg.Properties{table.DefaultWriteMetricsModeKey: "full"}, // readers prune by the paths
 	})
+	return []iceberg.DataFile{written}, err
 }

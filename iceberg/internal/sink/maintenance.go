@@ -1,9 +1,11 @@
 package sink
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/apache/iceberg-go"
@@ -15,12 +17,17 @@ import (
 const (
 	// smallFileBytes is the size below which a data file is merged with others.
 	smallFileBytes = targetFileBytes / 4
-	// mergeFilesMin is the number of small files and delete files at which a day is rewritten.
+	// mergeFilesMin is the number of small files that are worth merging.
 	mergeFilesMin = 5
+	// tinyFileBytes is the size below which a file is merged even with much smaller ones.
+	tinyFileBytes = 128 << 10
+	// deletedShareMax is the part of its rows at whose deletion a data file is rewritten.
+	deletedShareMax = 0.2
+	// snapshotsMin are kept, because a query may still read one that has only just been replaced. As a
+	// property of the table, this would turn off the expiry of Amazon S3 Tables.
+	snapshotsMin = 5
 	// mergeTimeMax ends the merging of further days, because the table gets no records meanwhile.
 	mergeTimeMax = 5 * time.Minute
-	// mergeRows is the number of whole rows that are read together. They may be large documents.
-	mergeRows = 256
 	// maintenanceWaitMax limits the wait for other tables. The table tries again after its next commit.
 	maintenanceWaitMax = 5 * time.Second
 
@@ -32,21 +39,20 @@ const (
 // maintainIfDue runs between two batches, so ingestion can neither conflict with it nor starve it. A
 // failure is only a warning, but a conflict is returned.
 func (s *session) maintainIfDue(ctx context.Context) error {
-	if s.MaintenanceInterval == 0 || time.Now().Before(s.nextMaintenance) {
+	isDue := s.needsMerge || !time.Now().Before(s.nextMaintenance)
+	s.needsMerge = false
+	if s.MaintenanceInterval == 0 || !isDue {
 		return nil
 	}
-	var isTooLate <-chan time.Time
-	if !s.UntilEnd {
-		isTooLate = time.After(maintenanceWaitMax)
+	waiting, cancel := context.WithTimeout(ctx, maintenanceWaitMax)
+	defer cancel()
+	if s.UntilEnd {
+		waiting = ctx
 	}
-	select {
-	case s.maintenanceTurn <- struct{}{}:
-		defer func() { <-s.maintenanceTurn }()
-	case <-isTooLate:
-		return nil
-	case <-ctx.Done():
+	if hasTurn := s.budget.rewrites.Acquire(waiting, 1) == nil; !hasTurn {
 		return nil
 	}
+	defer s.budget.rewrites.Release(1)
 	err := s.maintain(ctx)
 	s.nextMaintenance = time.Now().Add(s.MaintenanceInterval)
 	if errors.Is(err, warehouse.ErrConflict) || ctx.Err() != nil {
@@ -89,13 +95,15 @@ func (s *session) mayDeleteFiles() bool {
 }
 
 func (s *session) expireSnapshots(tx *table.Transaction) error {
-	switch {
-	case !s.mayDeleteFiles():
+	if !s.mayDeleteFiles() {
 		return nil
-	case s.table.Properties()[table.MaxSnapshotAgeMsKey] != "": // the table's owner has chosen an age
-		return tx.ExpireSnapshots()
 	}
-	return tx.ExpireSnapshots(table.WithOlderThan(s.MaintenanceInterval))
+	properties := s.table.Properties() // the choices of the table's owner prevail
+	keep := table.WithRetainLast(properties.GetInt(table.MinSnapshotsToKeepKey, snapshotsMin))
+	if properties[table.MaxSnapshotAgeMsKey] != "" {
+		return tx.ExpireSnapshots(keep)
+	}
+	return tx.ExpireSnapshots(keep, table.WithOlderThan(s.MaintenanceInterval))
 }
 
 func (s *session) mergeFiles(ctx context.Context) error {
@@ -107,15 +115,17 @@ func (s *session) mergeFiles(ctx context.Context) error {
 	deadline := time.Now().Add(mergeTimeMax)
 	var results []table.CompactionGroupResult
 	var removed, added int
+	users := countUsers(tasks)
 	for _, group := range mergeGroups(tasks) {
 		result, err := table.ExecuteCompactionGroup(ctx, s.table, group,
 			table.WithCompactionScanConcurrency(1),
-			table.WithCompactionArrowBatchSize(mergeRows),
+			table.WithCompactionArrowBatchSize(chunkRows(group.Tasks)),
 			table.WithCompactionRecordBatchBufferSize(1),
 		)
 		if err != nil {
 			return err
 		}
+		result.SafePosDeletes = exclusiveDeletes(group.Tasks, users)
 		results = append(results, result)
 		removed += len(result.OldDataFiles) + len(result.SafePosDeletes)
 		added += len(result.NewDataFiles)
@@ -142,23 +152,66 @@ func (s *session) mergeFiles(ctx context.Context) error {
 	return err
 }
 
-// mergeGroups returns the files to rewrite in each partition. A group has all files of its partition
-// that have deletes, because iceberg-go removes the delete files of a group even if other data files
-// still need them. Its own planner does not ensure that.
+// exclusiveDeletes returns the delete files that no data file outside a group needs. iceberg-go would
+// remove all those of the group, and so restore deleted rows.
+func exclusiveDeletes(group []table.FileScanTask, users map[string]int) []iceberg.DataFile {
+	inGroup := countUsers(group)
+	return slices.DeleteFunc(table.CollectSafePositionDeletes(group), func(deletes iceberg.DataFile) bool {
+		return inGroup[deletes.FilePath()] < users[deletes.FilePath()]
+	})
+}
+
+// chunkRows returns the number of whole rows to read together. Each chunk has a fixed cost, but rows may
+// be large documents that compress well.
+func chunkRows(tasks []table.FileScanTask) int {
+	const compressedBytes, least, most = 128 << 10, 256, 2048
+	var count, bytes int64
+	for _, task := range tasks {
+		count += task.File.Count()
+		bytes += task.File.FileSizeBytes()
+	}
+	return int(min(max(count*compressedBytes/max(bytes, 1), least), most))
+}
+
+// mergeGroups returns the files to rewrite in each partition.
 func mergeGroups(tasks []table.FileScanTask) (groups []table.CompactionTaskGroup) {
 	byPartition := map[string][]table.FileScanTask{}
 	for _, task := range tasks {
-		if task.File.FileSizeBytes() < smallFileBytes || len(task.DeleteFiles) > 0 {
-			partition := fmt.Sprint(task.File.SpecID(), task.File.Partition())
-			byPartition[partition] = append(byPartition[partition], task)
-		}
+		partition := fmt.Sprint(task.File.SpecID(), task.File.Partition())
+		byPartition[partition] = append(byPartition[partition], task)
 	}
 	for partition, tasks := range byPartition {
-		if len(tasks)+len(table.CollectSafePositionDeletes(tasks)) >= mergeFilesMin {
-			groups = append(groups, table.CompactionTaskGroup{PartitionKey: partition, Tasks: tasks})
+		if chosen := chooseFiles(tasks); len(chosen) > 0 {
+			groups = append(groups, table.CompactionTaskGroup{PartitionKey: partition, Tasks: chosen})
 		}
 	}
 	return groups
+}
+
+// chooseFiles returns the files with many deleted rows, and small ones that would grow threefold. As in
+// size-tiered compaction, a row is thus merged only a few times.
+func chooseFiles(tasks []table.FileScanTask) (chosen []table.FileScanTask) {
+	bytesOf := func(task table.FileScanTask) int64 { return task.File.FileSizeBytes() }
+	var small []table.FileScanTask
+	var total int64
+	for _, task := range tasks {
+		switch {
+		case float64(countRows(task.DeleteFiles)) >= deletedShareMax*float64(task.File.Count()):
+			chosen = append(chosen, task)
+		case bytesOf(task) < smallFileBytes:
+			small = append(small, task)
+			total += bytesOf(task)
+		}
+	}
+	slices.SortFunc(small, func(a, b table.FileScanTask) int { return cmp.Compare(bytesOf(b), bytesOf(a)) })
+	for len(small) > 0 && bytesOf(small[0]) > max(total/3, tinyFileBytes) {
+		total -= bytesOf(small[0])
+		small = small[1:]
+	}
+	if len(chosen)+len(small) < mergeFilesMin {
+		return chosen
+	}
+	return append(chosen, small...)
 }
 
 func (s *session) mergeManifests(ctx context.Context) error {

@@ -1,33 +1,42 @@
 package sink
 
 import (
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/apache/iceberg-go"
 	"github.com/apache/iceberg-go/table"
 )
 
-// The rewrite removes the delete file, so a large file that stayed would get its deleted rows back.
-func TestLargeFileIsMergedOnlyIfItHasDeletes(t *testing.T) {
-	newFile := func(content iceberg.ManifestEntryContent, path string, size int64) iceberg.DataFile {
+func TestMergeLeavesLargeFilesAndTheirDeletes(t *testing.T) {
+	newFile := func(content iceberg.ManifestEntryContent, path string, rows int64) iceberg.DataFile {
 		builder, err := iceberg.NewDataFileBuilder(*iceberg.UnpartitionedSpec, content, path, iceberg.ParquetFile,
-			nil, nil, nil, 1 /* rows */, size)
+			nil, nil, nil, rows, 50*rows)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return builder.Build()
 	}
-	deletes := []iceberg.DataFile{newFile(iceberg.EntryContentPosDeletes, "deletes", 1)}
+	newTask := func(path string, rows int64, deletes ...iceberg.DataFile) table.FileScanTask {
+		return table.FileScanTask{File: newFile(iceberg.EntryContentData, path, rows), DeleteFiles: deletes}
+	}
+	shared := newFile(iceberg.EntryContentPosDeletes, "shared", 1)
 	tasks := []table.FileScanTask{
-		{File: newFile(iceberg.EntryContentData, "untouched", targetFileBytes)},
-		{File: newFile(iceberg.EntryContentData, "touched", targetFileBytes), DeleteFiles: deletes},
+		newTask("touched", 1e6, shared),
+		newTask("medium", 1e5),
+		newTask("sparse", 1e6, newFile(iceberg.EntryContentPosDeletes, "own", 2e5)),
 	}
-	for range mergeFilesMin {
-		small := newFile(iceberg.EntryContentData, "small", 1)
-		tasks = append(tasks, table.FileScanTask{File: small, DeleteFiles: deletes})
+	tasks = append(tasks, slices.Repeat([]table.FileScanTask{newTask("small", 10, shared)}, mergeFilesMin)...)
+	chosen := chooseFiles(tasks)
+	var removed []string
+	for _, task := range chosen {
+		removed = append(removed, task.File.FilePath())
 	}
-	groups := mergeGroups(tasks)
-	if len(groups) != 1 || len(groups[0].Tasks) != len(tasks)-1 || groups[0].Tasks[0].File.FilePath() != "touched" {
-		t.Errorf("got the groups %v", groups)
+	for _, deletes := range exclusiveDeletes(chosen, countUsers(tasks)) {
+		removed = append(removed, deletes.FilePath())
+	}
+	if got := strings.Join(removed, " "); got != "sparse small small small small small own" {
+		t.Errorf("the merge removes: %s", got)
 	}
 }

@@ -33,10 +33,14 @@ type session struct {
 	kafka      *kgo.Client
 	isConsumed map[int32]bool // by partition
 	converter  *rows.Converter
+	index      *keyIndex // nil unless the sink upserts
+	account    *account
 
 	batch            batch    // the rows since the last commit, or nil
 	records, invalid int64    // in batch
 	next             position // after batch
+	needsMerge       bool     // the last commit has left more deleted rows than others
+	rewrites         int      // calls of removeDeletes
 }
 
 func (f *feed) runSession(ctx context.Context, tables warehouse.Warehouse) error {
@@ -51,7 +55,11 @@ func (f *feed) runSession(ctx context.Context, tables warehouse.Warehouse) error
 		return err
 	}
 	defer kafka.Close()
-	s := &session{feed: f, tables: tables, kafka: kafka, isConsumed: map[int32]bool{}}
+	s := &session{feed: f, tables: tables, kafka: kafka, isConsumed: map[int32]bool{}, account: f.budget.openAccount()}
+	defer s.account.close()
+	if s.Upsert {
+		s.index = newKeyIndex()
+	}
 	if err := s.start(ctx); err != nil {
 		return err
 	}
@@ -88,12 +96,40 @@ func (s *session) start(ctx context.Context) (err error) {
 	if err := s.applyDeclarations(ctx); err != nil {
 		return err
 	}
-	s.consumeNewPartitions()
 	if s.status().Error == "" {
 		s.log.Info("writing a topic", "topic", s.Topic, "location", s.table.Location(), "lag", s.next.lag(s.topic))
 	}
 	s.reportProgress(false /* hasCommitted */)
+	return s.startFetching(ctx)
+}
+
+// startFetching first waits for a turn if the table has a backlog.
+func (s *session) startFetching(ctx context.Context) error {
+	if s.next.lag(s.topic) >= backlogRecordsMin {
+		if err := s.account.awaitTurn(ctx); err != nil {
+			return err
+		}
+	}
+	s.consumeNewPartitions()
 	return nil
+}
+
+// yieldToOthers commits early if other tables need the memory or the turn.
+func (s *session) yieldToOthers(ctx, writing context.Context) error {
+	if s.batch != nil {
+		s.account.setMemory(s.batch.memory())
+	}
+	isTurnOver := s.account.isTurnOver()
+	if !isTurnOver && !s.account.mustCommit() {
+		return nil
+	}
+	if err := s.commit(writing); err != nil || !isTurnOver {
+		return err
+	}
+	s.kafka.PurgeTopicsFromConsuming(s.Topic) // frees what it has fetched ahead
+	clear(s.isConsumed)
+	s.account.endTurn()
+	return s.startFetching(ctx)
 }
 
 // consume reads until ctx ends. writing ends later, so that what has been read is still committed.
@@ -105,10 +141,13 @@ func (s *session) consume(ctx, writing context.Context) error {
 		// The backlog is committed as soon as it has been read, because somebody may be waiting for it.
 		endsBacklog := !isCaughtUp && s.next.lag(backlog) == 0
 		isCaughtUp = isCaughtUp || endsBacklog
-		if endsBacklog || time.Now().After(nextCommit) {
+		if endsBacklog || time.Now().After(nextCommit) || s.needsMerge {
 			nextCommit = time.Now().Add(s.CommitInterval)
 			if err := s.commit(writing); err != nil {
 				return err
+			}
+			if endsBacklog {
+				s.account.endTurn()
 			}
 			if err := s.maintainIfDue(ctx); err != nil {
 				return err
@@ -116,6 +155,9 @@ func (s *session) consume(ctx, writing context.Context) error {
 		}
 		if isCaughtUp && s.UntilEnd {
 			return nil
+		}
+		if err := s.yieldToOthers(ctx, writing); err != nil {
+			return err
 		}
 		if err := s.inspectIfDue(ctx); err != nil && ctx.Err() == nil {
 			return err
@@ -175,7 +217,7 @@ func (s *session) add(ctx context.Context, r *kgo.Record) error {
 		return err
 	}
 	if s.batch == nil {
-		if s.batch, err = newBatch(s.table, s.Upsert); err != nil {
+		if s.batch, err = newBatch(s.table, s.index); err != nil {
 			return err
 		}
 	}
@@ -192,8 +234,7 @@ func (s *session) convert(ctx context.Context, r *kgo.Record) (rows.Row, error) 
 		return s.convertInvalid(ctx, r, invalid)
 	}
 	if change, ok := errors.AsType[rows.TypeChange](err); ok {
-		hint := fmt.Sprintf("restart with --column '%s.%s' %s", s.Topic, change.Declaration(), replaceHint)
-		return nil, s.stopAt(ctx, r, change, hint)
+		return nil, s.stopAt(ctx, r, err, s.typeChangeHint(change))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("partition %d, offset %d: %w", r.Partition, r.Offset, err)
@@ -205,7 +246,7 @@ func (s *session) convertInvalid(ctx context.Context, r *kgo.Record, reason erro
 	if !s.KeepInvalid {
 		return nil, s.stopAt(ctx, r, reason, "keep such records in the column _kafka_raw with --keep-invalid")
 	}
-	row, err := s.withColumns(ctx, func() (rows.Row, error) { return s.converter.ConvertInvalid(r, reason) })
+	row, err := s.withColumns(ctx, func() (rows.Row, error) { return s.converter.ConvertInvalid(ctx, r, reason) })
 	s.invalid++
 	return row, err
 }
@@ -219,15 +260,16 @@ func (s *session) stopAt(ctx context.Context, r *kgo.Record, reason error, hint 
 	return cmp.Or(s.commit(ctx), s.describeTopic(ctx), stop) // the lag then includes r
 }
 
-// withColumns calls convert, and again after adding the columns that it asks for.
+// withColumns calls convert, and again after each change of the columns that it asks for.
 func (s *session) withColumns(ctx context.Context, convert func() (rows.Row, error)) (rows.Row, error) {
-	row, err := convert()
-	change, ok := errors.AsType[rows.SchemaChange](err)
-	if !ok {
-		return row, err
+	for {
+		row, err := convert()
+		if err == nil {
+			return row, nil
+		}
+		before := s.table.Schema().ID
+		if changeErr := s.changeColumns(ctx, err); changeErr != nil || s.table.Schema().ID == before {
+			return nil, cmp.Or(changeErr, err)
+		}
 	}
-	if err := s.changeSchema(ctx, change.Schema); err != nil {
-		return nil, err
-	}
-	return convert()
 }

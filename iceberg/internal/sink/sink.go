@@ -1,6 +1,6 @@
 // Package sink writes the committed records of topics to Iceberg tables, exactly once.
 //
-// Each table has its own goroutine and Kafka client, so that one table cannot hold up another:
+// Each table has its own goroutine and Kafka client, so that its errors do not stop the others:
 //
 //  1. Load the table, and read the position from it.
 //  2. Consume from there, and write files with unique names.
@@ -37,17 +37,17 @@ const (
 type sink struct {
 	connector.IcebergOptions
 	runner *connector.Runner
-	feeds  []*feed
-	// maintenanceTurn lets one table at a time be maintained, which limits the memory.
-	maintenanceTurn chan struct{}
+	budget *budget
+	feeds  feedList
 }
 
 // A feed is one topic with its table. It has the state that outlives a session.
 type feed struct {
 	*sink
 	connector.IcebergRoute
-	declared rows.Declarations
-	log      *slog.Logger
+	declared  rows.Declarations
+	log       *slog.Logger
+	isMatched bool // by a pattern, so that it ends with its topic
 
 	topic  connector.Topic // as of the last inspection
 	stored position        // as of the last load or commit
@@ -55,6 +55,7 @@ type feed struct {
 	target          connector.Topic
 	nextMaintenance time.Time
 	nextOrphanScan  time.Time
+	warnedColumns   []string
 
 	mu struct {
 		sync.Mutex
@@ -65,14 +66,11 @@ type feed struct {
 // Run works or stands by until ctx ends, or returns an error that concerns all tables and needs an
 // operator. With UntilEnd, it returns the errors of the tables.
 func Run(ctx context.Context, runner *connector.Runner, options connector.IcebergOptions) error {
-	s := &sink{IcebergOptions: options, runner: runner, maintenanceTurn: make(chan struct{}, 1)}
+	s := &sink{IcebergOptions: options, runner: runner, budget: newBudget()}
 	for _, route := range options.Routes {
-		declared, err := rows.ParseDeclarations(route.Columns)
-		if err != nil {
-			return fmt.Errorf("--column for %s: %w", route.Topic, err)
+		if _, err := s.addFeed(route); err != nil {
+			return err
 		}
-		log := runner.Log.With("table", route.Table)
-		s.feeds = append(s.feeds, &feed{sink: s, IcebergRoute: route, declared: declared, log: log})
 	}
 	if s.UntilEnd { // it must not stand by, and commits need no election to be safe
 		return s.work(ctx)
@@ -90,12 +88,28 @@ func (s *sink) work(ctx context.Context) error {
 		return err
 	}
 	defer tables.Close()
-	errs := make([]error, len(s.feeds))
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	var running sync.WaitGroup
-	for i, f := range s.feeds {
-		running.Go(func() { errs[i] = f.run(ctx, tables) })
+	var results []*error
+	start := func(f *feed) {
+		result := new(error)
+		results = append(results, result)
+		running.Go(func() { *result = f.run(ctx, tables) })
+	}
+	for _, f := range s.feeds.all() {
+		start(f)
+	}
+	if err := s.followPatterns(ctx, start); err != nil {
+		cancel()
+		running.Wait()
+		return err
 	}
 	running.Wait()
+	var errs []error
+	for _, result := range results {
+		errs = append(errs, *result)
+	}
 	return errors.Join(errs...)
 }
 
@@ -125,6 +139,11 @@ func (f *feed) run(ctx context.Context, tables warehouse.Warehouse) error {
 		case errors.Is(err, warehouse.ErrConflict):
 			f.log.Info("continuing from the table's position", "cause", err.Error())
 			backoff = backoffMin
+		case f.isMatched && errors.Is(err, errNoTopic):
+			f.log.Info("the topic was deleted, and its table stays", "topic", f.Topic)
+			f.feeds.remove(f)
+			f.reportTables()
+			return nil
 		case f.UntilEnd:
 			return &admin.Error{Message: fmt.Sprintf("table %s: %v", f.Table, err), Hint: hintOf(err), Err: err}
 		case isPermanent(err):

@@ -31,11 +31,15 @@ func (f *feed) report(update func(*tableStatus)) {
 		f.mu.status.Lag = new(f.stored.lag(f.topic))
 	}
 	f.mu.Unlock()
-	f.runner.Report(func(s *admin.ConnectorStatus) {
-		s.State = admin.ConnectorRunning
-		s.Tables = nil
-		for _, each := range f.feeds {
-			s.Tables = append(s.Tables, each.status().ConnectorTable)
+	f.reportTables()
+}
+
+func (s *sink) reportTables() {
+	s.runner.Report(func(status *admin.ConnectorStatus) {
+		status.State = admin.ConnectorRunning
+		status.Tables = nil
+		for _, f := range s.feeds.all() {
+			status.Tables = append(status.Tables, f.status().ConnectorTable)
 		}
 	})
 }
@@ -82,21 +86,22 @@ func hintOf(err error) string {
 }
 
 func (s *sink) writeMetrics(w *metric.Writer) {
+	feeds := s.feeds.all()
 	labels := func(f *feed) []string { return s.runner.Labels("topic", f.Topic) }
-	for _, f := range s.feeds {
+	for _, f := range feeds {
 		w.Counter("moldau_iceberg_sink_records_total", "Records that were committed to the table.",
 			f.status().Rows, labels(f)...)
 	}
-	for _, f := range s.feeds {
+	for _, f := range feeds {
 		w.Counter("moldau_iceberg_sink_invalid_records_total", "Records that were kept in _kafka_raw.",
 			f.status().DeadLetters, labels(f)...)
 	}
-	for _, f := range s.feeds {
+	for _, f := range feeds {
 		if lag := f.status().Lag; lag != nil {
 			w.Gauge("moldau_iceberg_sink_lag", "Committed offsets that the table lacks.", float64(*lag), labels(f)...)
 		}
 	}
-	for _, f := range s.feeds {
+	for _, f := range feeds {
 		if at := f.status().completeAt; !at.IsZero() {
 			w.Gauge("moldau_iceberg_sink_delay_seconds", "How long ago the topic had no records that the table lacks.",
 				time.Since(at).Seconds(), labels(f)...)

@@ -52,8 +52,6 @@ func (s *session) definition() warehouse.Definition {
 			table.ParquetCompressionLevelKey:          "1",
 			table.MetadataDeleteAfterCommitEnabledKey: "true",
 			table.MetadataPreviousVersionsMaxKey:      "20",
-			// A query may still read an old snapshot that has only just been replaced.
-			table.MinSnapshotsToKeepKey: "5",
 		},
 	}
 	start := position{Topic: s.Topic, TopicID: s.topic.ID.String(), Upsert: s.Upsert}
@@ -107,25 +105,31 @@ func (s *session) transact(ctx context.Context, stage func(*table.Transaction) e
 	return err
 }
 
-// commit adds the batch and its position to the table in one snapshot.
+// commit adds the batch and its position to the table atomically.
 func (s *session) commit(ctx context.Context) error {
 	if s.batch == nil && s.next.equals(s.stored) {
 		return nil
 	}
 	s.next.Time = time.Now().UTC().Truncate(time.Millisecond)
-	err := s.transact(ctx, func(tx *table.Transaction) (err error) {
-		var added files
-		if s.batch != nil {
-			if added, err = s.batch.finish(ctx, s.table); err != nil {
-				return err
-			}
+	err := s.transact(ctx, func(tx *table.Transaction) error {
+		added, err := s.finishBatch(ctx)
+		if err != nil {
+			return err
 		}
-		return s.addSnapshot(ctx, tx, added)
+		if err := s.addSnapshot(ctx, tx, added); err != nil || len(added.replacedDeletes) == 0 {
+			return err
+		}
+		return s.removeDeletes(ctx, tx, added.replacedDeletes)
 	})
 	if err != nil {
 		return fmt.Errorf("commit: %w", err)
 	}
 	s.stored = s.next.clone()
+	if s.index != nil && s.batch != nil {
+		s.index.snapshotID = currentSnapshotID(s.table)
+		s.needsMerge = s.MaintenanceInterval > 0 && s.status().Warning == "" && s.index.isMostlyDeleted()
+	}
+	s.warnOfEmptyColumns()
 	s.log.Info("committed", "records", s.records, "lag", s.stored.lag(s.topic))
 	if s.invalid > 0 {
 		s.log.Warn("kept records that do not fit; see the column _kafka_error", "records", s.invalid)
@@ -136,8 +140,45 @@ func (s *session) commit(ctx context.Context) error {
 	})
 	s.reportProgress(true /* hasCommitted */)
 	s.batch = nil
+	s.account.setMemory(0)
 	s.records, s.invalid = 0, 0
 	return nil
+}
+
+func (s *session) finishBatch(ctx context.Context) (files, error) {
+	if s.batch == nil {
+		return files{}, nil
+	}
+	if err := s.budget.commits.Acquire(ctx, 1); err != nil {
+		return files{}, err
+	}
+	defer s.budget.commits.Release(1)
+	return s.batch.finish(ctx, s.table)
+}
+
+// removeDeletes adds a second snapshot with the same rows. iceberg-go 0.7.0 removes delete files only in
+// a rewrite, whose new ones would get an old sequence number and so miss newer data files.
+func (s *session) removeDeletes(ctx context.Context, tx *table.Transaction, deletes []iceberg.DataFile) error {
+	// A rewrite reads all manifests twice, and each commit adds one.
+	const commitsPerManifestMerge = 10
+	s.rewrites++
+	if s.rewrites%commitsPerManifestMerge == 0 {
+		if _, err := tx.RewriteManifests(ctx); err != nil {
+			return err
+		}
+	}
+	rewrite := tx.NewRewrite(s.next.properties())
+	for _, file := range deletes {
+		rewrite.DeleteFile(file)
+	}
+	return rewrite.Commit(ctx)
+}
+
+func currentSnapshotID(t *table.Table) int64 {
+	if current := t.CurrentSnapshot(); current != nil {
+		return current.SnapshotID
+	}
+	return 0
 }
 
 // addSnapshot adds one even without files, because only a new snapshot fails the commits of other copies.

@@ -13,7 +13,10 @@ import (
 
 const gapHint = "continue with what the topic has by running the sink once with --accept-gaps"
 
-var errTopicReplaced = errors.New("the ID of the topic has changed")
+var (
+	errTopicReplaced = errors.New("the ID of the topic has changed")
+	errNoTopic       = errors.New("does not exist")
+)
 
 func (s *session) describeTopic(ctx context.Context) error {
 	topics, err := connector.DescribeTopics(ctx, s.kafka, s.Topic)
@@ -21,7 +24,7 @@ func (s *session) describeTopic(ctx context.Context) error {
 		return err
 	}
 	if !topics[s.Topic].Exists {
-		return fmt.Errorf("the topic %s does not exist", s.Topic)
+		return fmt.Errorf("the topic %s %w", s.Topic, errNoTopic)
 	}
 	s.topic = topics[s.Topic]
 	return nil

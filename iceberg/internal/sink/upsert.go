@@ -7,8 +7,6 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/RoaringBitmap/roaring/v2/roaring64"
-	"github.com/apache/arrow-go/v18/arrow/array"
 	"github.com/apache/iceberg-go/table"
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -22,27 +20,27 @@ const (
 	scanRows = 4096
 )
 
-// upsertBatch keeps the last change of each key. It has no index of the table: finish reads the
-// column of keys, and writes position deletes for the rows that are replaced.
+// upsertBatch keeps the last change of each key. finish writes position deletes for the rows that they
+// replace.
 //
 // Transaction.Delete of iceberg-go 0.7.0 would read all columns, delete rows that are already
 // deleted, and add a snapshot in which the new rows are missing.
 type upsertBatch struct {
 	*appendBatch
-	latest    map[string]change // by key
-	heldBytes int               // also of replaced changes, whose fetch responses may still be in memory
+	index     *keyIndex
+	latest    map[keyHash]change
+	heldBytes int // also of replaced changes, whose fetch responses may still be in memory
 }
 
 type change struct {
 	record *kgo.Record
 	row    rows.Row
+	origin origin
 }
 
-// replaces reports whether c follows a record of its key that was read before it. A key moves when
-// partitions are added, and only timestamps order the records of two partitions.
-func (c change) replaces(partition int32, micros int64) bool {
-	own, _ := rows.Timestamp(c.record)
-	return c.record.Partition == partition || own >= micros
+func (b *upsertBatch) memory() int {
+	const changeBytes = 300 // of a kgo.Record and an entry of latest
+	return 2*b.heldBytes + changeBytes*len(b.latest)
 }
 
 func (b *upsertBatch) isFull() bool { return b.heldBytes >= upsertBytesMax }
@@ -52,21 +50,23 @@ func (b *upsertBatch) add(ctx context.Context, r *kgo.Record, row rows.Row) erro
 	if r.Key == nil { // it is kept as invalid
 		return b.appendBatch.add(ctx, r, row)
 	}
-	c := change{r, row}
-	if earlier, ok := b.latest[string(r.Key)]; ok {
-		micros, _ := rows.Timestamp(earlier.record)
-		if !c.replaces(earlier.record.Partition, micros) {
-			return nil
-		}
+	micros, _ := rows.Timestamp(r)
+	c := change{record: r, row: row, origin: newOrigin(r.Partition, micros)}
+	key := b.index.hash(r.Key)
+	if earlier, ok := b.latest[key]; !ok || c.origin.replaces(earlier.origin) {
+		b.latest[key] = c
 	}
-	b.latest[string(r.Key)] = c
 	return nil
 }
 
 func (b *upsertBatch) finish(ctx context.Context, current *table.Table) (files, error) {
-	replaced, err := b.findReplacedRows(ctx, current)
-	if err != nil {
-		return files{}, fmt.Errorf("find the replaced rows: %w", err)
+	if err := b.index.update(ctx, current); err != nil {
+		return files{}, fmt.Errorf("index the keys: %w", err)
+	}
+	for key, c := range b.latest {
+		if isNewer := b.index.deleteRow(key, c.origin); !isNewer {
+			delete(b.latest, key)
+		}
 	}
 	byOffset := func(x, y change) int { return cmp.Compare(x.record.Offset, y.record.Offset) }
 	for _, c := range slices.SortedFunc(maps.Values(b.latest), byOffset) { // which compresses better
@@ -78,74 +78,14 @@ func (b *upsertBatch) finish(ctx context.Context, current *table.Table) (files, 
 		}
 	}
 	added, err := b.appendBatch.finish(ctx, current)
-	if err != nil || len(replaced) == 0 {
-		return added, err
+	if err != nil {
+		return files{}, err
 	}
-	deletes, err := writeDeletes(ctx, current, replaced)
-	added.deletes = append(added.deletes, deletes)
+	for _, data := range added.data {
+		b.index.addFile(data)
+	}
+	err = b.index.writeChanges(ctx, current, &added)
 	return added, err
-}
-
-// findReplacedRows also drops the changes that are older than the table's row.
-func (b *upsertBatch) findReplacedRows(ctx context.Context, t *table.Table) (rowSet, error) {
-	tasks, err := planWholeFiles(ctx, t)
-	if err != nil {
-		return nil, err
-	}
-	deleted, err := readDeletes(ctx, t, tasks)
-	if err != nil {
-		return nil, err
-	}
-	replaced := rowSet{}
-	for _, task := range tasks {
-		path := task.File.FilePath()
-		found, err := b.searchFile(ctx, t, task, deleted.inFile(path))
-		if err != nil {
-			return nil, err
-		}
-		if !found.IsEmpty() {
-			replaced[path] = found
-		}
-	}
-	return replaced, nil
-}
-
-func (b *upsertBatch) searchFile(
-	ctx context.Context, t *table.Table, task table.FileScanTask, deleted *roaring64.Bitmap,
-) (*roaring64.Bitmap, error) {
-	allRows := table.FileScanTask{File: task.File, Length: task.Length} // so that a row's index is its position
-	columns := table.WithSelectedFields(rows.KeyColumn, rows.PartitionColumn, rows.TimestampColumn)
-	scan := t.Scan(columns, table.WithArrowBatchSize(scanRows))
-	schema, chunks, err := scan.ReadTasks(ctx, []table.FileScanTask{allRows})
-	if err != nil {
-		return nil, err
-	}
-	found := roaring64.New()
-	var first uint64 // the position of the chunk
-	for chunk, err := range chunks {
-		if err != nil {
-			return nil, err
-		}
-		keys := chunk.Column(schema.FieldIndices(rows.KeyColumn)[0]).(*array.Binary)
-		partitions := chunk.Column(schema.FieldIndices(rows.PartitionColumn)[0]).(*array.Int32)
-		timestamps := chunk.Column(schema.FieldIndices(rows.TimestampColumn)[0]).(*array.Timestamp)
-		for i := range keys.Len() {
-			c, isChanged := b.latest[keys.ValueString(i)]
-			switch {
-			case !isChanged || keys.IsNull(i) || deleted.Contains(first+uint64(i)):
-			case timestamps.IsNull(i) || c.replaces(partitions.Value(i), int64(timestamps.Value(i))):
-				found.Add(first + uint64(i))
-			default:
-				delete(b.latest, keys.ValueString(i))
-			}
-		}
-		first += uint64(keys.Len())
-		chunk.Release()
-	}
-	if first != uint64(task.File.Count()) {
-		return nil, fmt.Errorf("read %d of the %d rows of %s", first, task.File.Count(), task.File.FilePath())
-	}
-	return found, nil
 }
 
 // planWholeFiles returns one task for each data file. PlanFiles splits the large ones.

@@ -9,7 +9,7 @@ import (
 
 // IcebergOptions are the settings that the command line passes to the sink in the module iceberg.
 type IcebergOptions struct {
-	Routes []IcebergRoute
+	IcebergTopics
 	// Warehouse is a directory or an s3:// URL. With a catalog, it is the catalog's name for one.
 	Warehouse string
 	// Catalog is the URL of a REST catalog, or empty. CatalogProperties have Iceberg's usual names.
@@ -26,11 +26,4 @@ type IcebergOptions struct {
 
 	CommitInterval      time.Duration
 	MaintenanceInterval time.Duration // 0 turns maintenance off
-}
-
-// IcebergRoute names a topic and the table that its records go to.
-type IcebergRoute struct {
-	Topic   string
-	Table   string   // a folder of the warehouse, or NAMESPACE.TABLE in a catalog
-	Columns []string // declarations, each as FIELD=TYPE
 }

@@ -70,6 +70,7 @@ func TestBadRecordStopsOnlyItsTable(t *testing.T) {
 
 	sink.Kill()
 	l.catchUp(flags + " --keep-invalid")
+	l.expect("duckdb", "orders", "SELECT count(value) FROM t", "3")
 	l.expect("duckdb", "orders", "SELECT total, decode(_kafka_raw), _kafka_error[:11] FROM t ORDER BY _kafka_offset",
 		"20.00|NULL|NULL\n"+`NULL|{"total":19.999}|field total`+"\n1.50|NULL|NULL")
 }
@@ -174,4 +175,20 @@ func TestApacheKafka(t *testing.T) {
 	l.startSink("lake", "--topics events")
 	l.run("produce events", "b")
 	l.await("events", allValues, "a b")
+}
+
+func TestPatternFindsNewTopics(t *testing.T) {
+	l := newLake(t)
+	sink := l.startSink("lake", "--topics shop.* --column shop.*.id=int --column shop.b.n=int")
+	l.awaitLog(sink, "no topic matches yet")
+	l.run("topic create shop.a shop.b other")
+	l.run("produce shop.a", `{"id":1}`)
+	l.run("produce shop.b", `{"id":2,"n":3}`)
+	l.await("shop.a", "SELECT id FROM t", "1")
+	l.await("shop.b", "SELECT id, n FROM t", "2|3")
+	l.run("topic delete shop.a --yes")
+	patience.Until(t, "the status has one table", func() bool {
+		out, err := l.command("iceberg status lake").CombinedOutput()
+		return err == nil && strings.Contains(string(out), "shop.b") && !regexp.MustCompile("shop.a|other").Match(out)
+	})
 }

@@ -35,6 +35,9 @@ func avroSamples() []sample {
 	decimal := func(precision int) string {
 		return fmt.Sprintf(`{"type":"bytes","logicalType":"decimal","precision":%d,"scale":2}`, precision)
 	}
+	debezium := func(base, name string) string {
+		return fmt.Sprintf(`{"type":%q,"connect.name":"io.debezium.time.%s"}`, base, name)
+	}
 	const id = "0f8fad5b-d9cb-469f-a165-70867728950e"
 	return []sample{
 		{name: "flag", schema: `"boolean"`, value: `true`, want: "true"},
@@ -53,6 +56,8 @@ func avroSamples() []sample {
 		{name: "sent", schema: logical("long", "timestamp-millis"), value: `1500`, want: "1970-01-01 00:00:01.5+00"},
 		{name: "seen", schema: logical("long", "local-timestamp-micros"), value: `1`, want: "1970-01-01 00:00:00.000001"},
 		{name: "id", schema: logical("string", "uuid"), value: `"` + id + `"`, want: id},
+		{name: "days", schema: debezium("int", "Date"), value: `-1`, want: "1969-12-31"},
+		{name: "opens", schema: debezium("long", "MicroTime"), value: `3600500000`, want: "01:00:00.5"},
 		{name: "either", schema: `"int","string"`, value: `"5"`, want: `"5"`},
 		{name: "empty", schema: `{"type":"record","name":"Empty","fields":[]}`, value: `{}`, want: "{}"},
 		{name: "list", schema: `{"type":"array","items":["null","int"]}`, value: `[1,null]`, want: "[1, NULL]"},
@@ -208,5 +213,24 @@ func TestColumnsOfTheRecord(t *testing.T) {
 				`false|\xFF|[{'key': a, 'value': 1}, {'key': a, 'value': NULL}]|true|NULL`+"\n"+
 				"false|NULL|[]|false|text")
 		l.expect(engine, "events", "SELECT count(*) FROM t WHERE _kafka_timestamp < '1970-02-01'", "31")
+	}
+}
+
+func TestJSONSchemaAndAvroKey(t *testing.T) {
+	l := newLake(t)
+	l.run("topic create edits")
+	l.run("schema register edits-key -", `{"type":"record","name":"K","fields":[{"name":"page","type":"long"}]}`)
+	l.run("schema register edits-value --type json -", `{"type":"object","allOf":[{"$ref":"#/definitions/base"}],
+		"definitions":{"base":{"properties":{"$schema":{"type":"string"},"_pos":{"type":"integer"}}}},
+		"properties":{"at":{"type":"string","format":"date-time"},"value":{"type":["number","null"]},"parent":{"$ref":"#"},
+		"log.level":{"enum":["info"]},"tags":{"oneOf":[{"type":"null"},{"type":"array","items":{"type":"integer"}}]}}}`)
+	l.run("produce edits --json --key-schema latest --value-schema latest", `{"key":{"page":7},"value":{"$schema":"s",`+
+		`"at":"2026-01-01T00:00:00Z","value":1.5,"parent":{},"log.level":"info","tags":[1],"extra":2}}`)
+	if log := l.catchUp("--topics edits --column edits.extar=int"); strings.Count(log, "column=extar") != 1 {
+		t.Errorf("want one warning of the typo:\n%s", log)
+	}
+	for _, engine := range engines() {
+		l.expect(engine, "edits", `SELECT _kafka_key_json, "$schema", year("at"), value * 2, parent, log.level, tags[1],
+			_kafka_value LIKE '%extra%' FROM t`, `{"page":7}|s|2026|3.0|{}|info|1|true`)
 	}
 }

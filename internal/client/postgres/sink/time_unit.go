@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moldau/moldau/internal/client/connector"
 	"github.com/moldau/moldau/internal/client/postgres"
 )
 
@@ -44,28 +45,9 @@ func ParseTimeUnit(name string) (time.Duration, error) {
 	return 0, fmt.Errorf("the unit %q is not days, ms, us or ns", name)
 }
 
-// unitOfLogicalType returns the unit of a logical type of Debezium, Kafka Connect or Avro.
-// The JSON of an Avro value has a number only where ISO 8601 has no text, as after the year 9999.
 func unitOfLogicalType(name string) timeUnit {
-	switch name {
-	case "io.debezium.time.Date", "org.apache.kafka.connect.data.Date", "date":
-		return timeUnit{length: day, isSinceEpoch: true}
-	case "io.debezium.time.Timestamp", "org.apache.kafka.connect.data.Timestamp":
-		return timeUnit{length: time.Millisecond, isSinceEpoch: true}
-	case "timestamp-micros":
-		return timeUnit{length: time.Microsecond, isSinceEpoch: true, isUTC: true}
-	case "io.debezium.time.MicroTimestamp", "local-timestamp-micros":
-		return timeUnit{length: time.Microsecond, isSinceEpoch: true}
-	case "io.debezium.time.NanoTimestamp":
-		return timeUnit{length: time.Nanosecond, isSinceEpoch: true}
-	case "io.debezium.time.Time", "org.apache.kafka.connect.data.Time":
-		return timeUnit{length: time.Millisecond}
-	case "io.debezium.time.MicroTime", "io.debezium.time.MicroDuration", "time-micros":
-		return timeUnit{length: time.Microsecond}
-	case "io.debezium.time.NanoTime", "io.debezium.time.NanoDuration":
-		return timeUnit{length: time.Nanosecond}
-	}
-	return timeUnit{}
+	unit := connector.TimeUnitOf(name)
+	return timeUnit{length: unit.Length, isSinceEpoch: unit.IsSinceEpoch, isUTC: unit.IsUTC}
 }
 
 // unitOf returns the unit of a number in the field of object that goes to a temporal column.

@@ -1,0 +1,95 @@
+package sink
+
+import (
+	"context"
+	"slices"
+
+	"github.com/apache/iceberg-go"
+	"github.com/apache/iceberg-go/table"
+
+	"github.com/moldau/moldau/iceberg/internal/rows"
+)
+
+// convertColumn rewrites the table with another type for a field. Iceberg cannot change that type, so a
+// new column takes the name and the place of the old one, in the same commit as the new files. If a
+// value does not fit, the error wraps change.
+func (s *session) convertColumn(ctx context.Context, change rows.TypeChange) error {
+	if err := s.budget.rewrites.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer s.budget.rewrites.Release(1)
+	s.log.Info("rewriting the table with a new type", "column", change.Declaration())
+	err := s.transact(ctx, func(tx *table.Transaction) error {
+		if err := replaceColumn(tx, s.table.Schema(), change); err != nil {
+			return err
+		}
+		tasks, err := planWholeFiles(ctx, s.table)
+		if err != nil {
+			return err
+		}
+		staged, err := tx.StagedTable()
+		if err != nil {
+			return err
+		}
+		var before, after []iceberg.DataFile
+		for i, task := range tasks {
+			written, err := convertFile(ctx, s.table, staged.Table, task, change)
+			if err != nil {
+				return err
+			}
+			before = append(before, task.File)
+			after = append(after, written...)
+			s.log.Info("rewrote a file", "done", i+1, "files", len(tasks))
+		}
+		return tx.ReplaceFiles(ctx, before, after, table.CollectSafePositionDeletes(tasks), s.stored.properties())
+	})
+	if err == nil {
+		s.converter.SetSchema(s.table.Schema())
+	}
+	return err
+}
+
+func replaceColumn(tx *table.Transaction, schema *iceberg.Schema, change rows.TypeChange) error {
+	// The mapping would have the name twice, which Spark refuses. The library makes a new one.
+	if err := tx.RemoveProperties([]string{table.DefaultNameMappingKey}); err != nil {
+		return err
+	}
+	name, newType := change.NewColumn(schema)
+	path := []string{name}
+	update := tx.UpdateSchema(true /* caseSensitive */, false /* allowIncompatibleChanges */)
+	fields := schema.Fields()
+	i := slices.IndexFunc(fields, func(f iceberg.NestedField) bool { return f.Name == name })
+	update.DeleteColumn(path).AddColumn(path, newType, fields[i].Doc, false /* required */, nil /* default */)
+	for _, later := range slices.Backward(fields[i+1:]) { // the library does not move a name that it also deletes
+		update.MoveAfter([]string{later.Name}, path)
+	}
+	return update.Commit()
+}
+
+func convertFile(
+	ctx context.Context, from, to *table.Table, task table.FileScanTask, change rows.TypeChange,
+) ([]iceberg.DataFile, error) {
+	schema, err := arrowSchema(to)
+	if err != nil {
+		return nil, err
+	}
+	tasks := []table.FileScanTask{task}
+	_, chunks, err := from.Scan(table.WithArrowBatchSize(chunkRows(tasks))).ReadTasks(ctx, tasks)
+	if err != nil {
+		return nil, err
+	}
+	writer := startFileWriter(ctx, to, schema, table.WithMaxWriteWorkers(1))
+	for chunk, err := range chunks {
+		if err == nil {
+			chunk, err = change.Convert(chunk, schema)
+		}
+		if err == nil && chunk.NumRows() > 0 {
+			err = writer.write(chunk)
+		}
+		if err != nil {
+			_, _ = writer.close() // its files stay unreferenced
+			return nil, err
+		}
+	}
+	return writer.close()
+}
