@@ -58,7 +58,7 @@ so its other groups still get them.`,
 		RunE: c.withClient(func(ctx context.Context, cl *client, args []string) error {
 			result, err := cl.admin.PurgeQueue(ctx, args[0], func(records int64) error {
 				action := fmt.Sprintf("discard %s of this queue", humanize.Plural(records, "waiting record"))
-				return c.askBeforeDataLoss(ctx, yes, action, listNames(args))
+				return c.askToProceed(ctx, yes, action, listNames(args))
 			})
 			if err != nil {
 				return err

@@ -17,6 +17,9 @@ func TestPauseAndPurge(t *testing.T) {
 	if got := s.do("queue describe jobs"); !strings.Contains(got, "(paused)") || !strings.Contains(got, "kgo at 127.0.0.1") {
 		t.Error(got)
 	}
+	if r := s.run("", "queue", "purge", "jobs"); r.code == exitOK || !strings.Contains(r.stderr, "--yes") {
+		t.Errorf("without consent: %+v", r)
+	}
 	if got := s.do("queue purge jobs --yes"); got != "jobs: 2 records purged, 1 left in flight\n" {
 		t.Error(got)
 	}

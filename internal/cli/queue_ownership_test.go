@@ -113,6 +113,10 @@ func TestQueueCreateRefusesAPreparedGroup(t *testing.T) {
 	s.do("queue create app")
 	s.do("config set group pay moldau.queue.topics=pay,app errors.deadletterqueue.topic.name=dlq.app")
 	s.refuses("queue create pay", "moldau.queue.topics=pay,app, not pay")
+	s.mustRun("a\n", "produce", "app")
+	s.do("config set group pay share.auto.offset.reset=earliest")
+	s.check(s.consumer("pay", "app", 1).PollRecords(t.Context(), 1).Err())
+	s.refuses("queue create pay", "moldau.queue.topics=pay,app, not pay")
 	s.do("config set group pay moldau.queue.topics=pay")
 	s.refuses("queue create pay", "dlq.app, not dlq.pay")
 }

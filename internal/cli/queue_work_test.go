@@ -133,7 +133,7 @@ func TestWorkRenewsLocksOfConcurrentCommands(t *testing.T) {
 		s.mustRun("x\nx\n", "produce", "jobs", "-p", fmt.Sprint(partition))
 	}
 	// The first three commands wait for each other, and then for longer than a lock lasts.
-	r := s.work("-j 3 --max 6", "cd "+t.TempDir()+`; echo $MOLDAU_RECORD_ATTEMPT; [ -e done ] && exit
+	r := s.work("-j 3 --max 6 --command-timeout 0", "cd "+t.TempDir()+`; echo $MOLDAU_RECORD_ATTEMPT; [ -e done ] && exit
 		touch $$; until [ $(ls | wc -l) -ge 3 ]; do sleep 0.05; done; sleep 2.5; touch done`)
 	if r.code != exitOK || r.stdout != strings.Repeat("1\n", 6) || !strings.Contains(r.stderr, "6 accepted") {
 		t.Errorf("%+v", r)
@@ -174,7 +174,7 @@ func TestWorkStopsACommandWhoseLockIsLost(t *testing.T) {
 	s.do("queue create jobs --lock-duration 1s --backoff 0")
 	s.do("config set group jobs share.renew.acknowledge.enable=false")
 	s.mustRun("a\n", "produce", "jobs")
-	if r := s.work("--max 1", "sleep 600"); !strings.Contains(r.stderr, "could not be renewed") {
+	if r := s.work("--max 1 --command-timeout 0", "sleep 600"); !strings.Contains(r.stderr, "could not be renewed") {
 		t.Errorf("%+v", r)
 	}
 	s.awaitCounts("jobs", "ready=1")

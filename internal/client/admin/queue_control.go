@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -50,6 +51,12 @@ func (cl *Client) PurgeQueue(ctx context.Context, name string, confirm func(reco
 	if d.Ready+d.Delayed == 0 {
 		return result, nil
 	}
+	if slices.ContainsFunc(d.Partitions, func(p QueuePartition) bool { return p.Start == nil && p.Ready > 0 }) {
+		return result, &Error{
+			Message: "nothing was purged, because no worker has used the queue since it got more partitions",
+			Hint:    "pause the queue, start a worker, and repeat the command",
+		}
+	}
 	if err := confirm(d.Ready + d.Delayed); err != nil {
 		return result, err
 	}
@@ -67,12 +74,6 @@ func (cl *Client) PurgeQueue(ctx context.Context, name string, confirm func(reco
 func (cl *Client) purgePartition(ctx context.Context, queue string, p QueuePartition) (int64, error) {
 	if p.Unfinished() == 0 {
 		return 0, nil
-	}
-	if p.Start == nil {
-		return 0, &Error{
-			Message: "no worker has asked for its records yet",
-			Hint:    "pause the queue, start a worker, and repeat the command",
-		}
 	}
 	return callLeader(ctx, cl, p.Leader, adminop.PurgeQueue, wire.PurgeQueueRequest{
 		Group:          queue,

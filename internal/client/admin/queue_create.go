@@ -163,6 +163,7 @@ func (cl *Client) planQueue(ctx context.Context, spec QueueSpec) (plan queuePlan
 	if err != nil {
 		return plan, err
 	}
+	asked := spec
 	if spec, err = spec.resolveTopics(current, started); err != nil {
 		return plan, err
 	}
@@ -196,6 +197,9 @@ func (cl *Client) planQueue(ctx context.Context, spec QueueSpec) (plan queuePlan
 	}
 	plan.createdTopics = configList(current, createdTopicsKey)
 	plan.topics, err = cl.missingTopics(ctx, spec, mayUseExisting)
+	if err == nil && !plan.isEmpty() && !spec.UseExisting {
+		err = asked.checkNamesAll(effective)
+	}
 	if err == nil && isNew {
 		plan.earlier, err = cl.findEarlierLetters(ctx, spec)
 	}

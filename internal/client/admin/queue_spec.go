@@ -81,6 +81,16 @@ func (s QueueSpec) resolveTopics(current []ConfigEntry, started kadm.ShareOffset
 	return s, nil
 }
 
+// checkNamesAll fails if the group has other topics than those that s names or implies. A queue is
+// completed only with those, because whoever has prepared it can also have given it positions.
+func (s QueueSpec) checkNamesAll(effective []ConfigEntry) error {
+	s, err := s.resolveTopics(ownConfigs(effective), nil /* started */)
+	if err == nil {
+		_, err = s.missingConfigs(effective)
+	}
+	return err
+}
+
 // DefaultDeadLetterTopic returns the dead-letter topic of a new queue that names none.
 func DefaultDeadLetterTopic(queue string) string { return "dlq." + queue }
 

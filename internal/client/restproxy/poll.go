@@ -17,6 +17,8 @@ const (
 	// A leader is asked to wait for records for sharedWait if other leaders must be polled too, and
 	// for soleWait if it is the only one.
 	sharedWait, soleWait = 50 * time.Millisecond, 5 * time.Second
+	// idleWait replaces sharedWait once a queue has been empty for idleAfter.
+	idleWait, idleAfter = 200 * time.Millisecond, time.Second
 	// fetchBytesMax limits a fetch, except for its first batch.
 	fetchBytesMax = 1 << 20
 )
@@ -56,10 +58,11 @@ type poller interface {
 
 // pollLeaders asks the leaders in turn until one has records or wait has passed. It asks one at a time, because
 // a fetch from a queue locks records, and a fetch cannot be cancelled without closing its connection.
+// Each of several leaders gets waitEach.
 //
 // An unavailable partition does not hold up the others. If it still fails at the end and there are no
 // records, it returns its error, so that it is not taken for an empty one.
-func pollLeaders(ctx context.Context, p poller, wait time.Duration) error {
+func pollLeaders(ctx context.Context, p poller, wait, waitEach time.Duration) error {
 	deadline := time.Now().Add(wait)
 	for isFirst := true; ; isFirst = false {
 		sources, err := p.sources(ctx)
@@ -70,7 +73,7 @@ func pollLeaders(ctx context.Context, p poller, wait time.Duration) error {
 		for _, leader := range leaders {
 			leaderWait := soleWait
 			if len(leaders) > 1 || unavailable != nil {
-				leaderWait = sharedWait
+				leaderWait = waitEach
 			}
 			leaderWait = max(min(leaderWait, time.Until(deadline)), 0) // the deadline may have passed
 			// In the first round, no leader's records should wait behind the long poll of another.

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"regexp"
 	"time"
 
 	"github.com/go-json-experiment/json/jsontext"
@@ -16,6 +17,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/proto/record"
 )
 
 const (
@@ -112,6 +114,10 @@ func parseHeaders(text jsontext.Value) ([]moldau.Header, error) {
 			parsed[i].Key = []byte(*h.Key)
 		default:
 			parsed[i].Key = []byte(*h.Name)
+		}
+		if plain := bytes.Trim(h.Value, `"`); string(parsed[i].Key) == record.DelayHeader && plainNumber.Match(plain) {
+			parsed[i].Value = plain
+			continue
 		}
 		var err error
 		if parsed[i].Value, err = encoder(encodeBinary).encode(h.Value); err != nil {
@@ -241,3 +247,6 @@ func summarize(failures []*apiError, total int, noun string) *apiError {
 	}
 	return within(fmt.Sprintf("%d of %d %s failed", len(failures), total, noun), failures[0])
 }
+
+// plainNumber matches a delay that is not in base64, in which it would begin with a letter.
+var plainNumber = regexp.MustCompile(`^\d+(\.\d+)?$`)

@@ -152,7 +152,7 @@ func (r *reader) next(wait time.Duration) ([]byte, error) {
 	r.page = page{text: []byte(`{"records":[`)}
 	// pollLeaders calls r.sources and r.fetch, one leader at a time, until there are records or
 	// wait has passed.
-	if err := pollLeaders(ctx, r, wait); err != nil {
+	if err := pollLeaders(ctx, r, wait, sharedWait); err != nil {
 		return nil, err
 	}
 	if err := cmp.Or(r.rq.checkLogin(), r.authorize()); err != nil { // both can change during the wait

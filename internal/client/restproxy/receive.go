@@ -121,9 +121,9 @@ func (r *receiver) poll(ctx context.Context, key lineKey, deadline time.Time) (i
 	if err := r.rq.borrowClient(consuming); err != nil { // first waits for the user's consume quota
 		return true, err
 	}
-	var wait time.Duration
+	var wait, waitEach time.Duration
 	for {
-		err := pollLeaders(ctx, r, wait)
+		err := pollLeaders(ctx, r, wait, waitEach)
 		isFatal := err != nil && (ctx.Err() != nil || toAPIError(err).Code != codeUnavailable)
 		if len(r.locked) > 0 || isFatal {
 			return true, err
@@ -135,8 +135,10 @@ func (r *receiver) poll(ctx context.Context, key lineKey, deadline time.Time) (i
 		}
 		if wait == 0 {
 			proxy.limits.addWaiting(r.rq)
+			wait, waitEach = min(left, idleAfter), sharedWait
+		} else {
+			wait, waitEach = min(left, soleWait), idleWait
 		}
-		wait = min(left, soleWait)
 		if err != nil { // the waiting requests must soon learn that it is over
 			wait = min(left, retryBackoff)
 			_ = env.Sleep(ctx, env.RealClock{}, wait) // the next poll reports the end of ctx

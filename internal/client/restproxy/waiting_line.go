@@ -10,6 +10,9 @@ import (
 // pollersMax limits the requests of one line that ask the leaders at once. They share the leaders' writes.
 const pollersMax = 32
 
+// overrunMax is how long a request waits beyond its deadline, unless the queue is known to be empty.
+const overrunMax = 2 * time.Second
+
 // lineKey identifies the requests that would get the same records.
 type lineKey struct{ user, queue, topics string }
 
@@ -43,7 +46,7 @@ func (w *waitingLines) awaitTurn(ctx context.Context, key lineKey, deadline time
 		case <-timer.C:
 		case <-ctx.Done():
 		}
-		if hasLeft, err := w.giveUp(key, turn, ctx.Err()); hasLeft {
+		if hasLeft, err := w.giveUp(key, turn, deadline, ctx.Err()); hasLeft {
 			return false, err
 		}
 		timer.Reset(retryBackoff) // the queue has records, so the line moves
@@ -64,13 +67,16 @@ func (w *waitingLines) join(key lineKey) (turn chan struct{}) {
 	return turn
 }
 
-// giveUp removes a request that still waits, if it has failed or the queue is empty.
-func (w *waitingLines) giveUp(key lineKey, turn chan struct{}, failure error) (hasLeft bool, err error) {
+// giveUp removes a request that still waits, if it has failed or cannot expect records.
+func (w *waitingLines) giveUp(
+	key lineKey, turn chan struct{}, deadline time.Time, failure error,
+) (hasLeft bool, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	l := w.mu.byKey[key]
 	i := slices.Index(l.waiting, turn)
-	if i < 0 || (failure == nil && !l.isEmpty) {
+	mayGetRecords := !l.isEmpty && time.Since(deadline) < overrunMax
+	if i < 0 || (failure == nil && mayGetRecords) {
 		return false, nil
 	}
 	l.waiting = slices.Delete(l.waiting, i, i+1)
@@ -97,7 +103,7 @@ func (w *waitingLines) leave(key lineKey, hasRecords bool) {
 	l := w.mu.byKey[key]
 	l.pollers--
 	if hasRecords {
-		l.isEmpty = false
+		l.isEmpty, l.failure = false, nil
 		l.pollersAllowed = min(l.pollersAllowed+1, pollersMax)
 	}
 	l.admit()

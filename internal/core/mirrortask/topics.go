@@ -101,7 +101,7 @@ func QueueConfigChanges(source Group, local map[string]string, mirrored []string
 	}
 	isKnown := func(name string) bool {
 		_, ok := config.Lookup(config.ScopeGroup, name)
-		return ok
+		return ok && name != "moldau.queue.paused" // each cluster has its own workers
 	}
 	wanted := maps.Clone(source.Configs)
 	maps.DeleteFunc(wanted, func(name, _ string) bool { return !isKnown(name) })

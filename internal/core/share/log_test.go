@@ -43,7 +43,7 @@ func (l *testLog) append(b *record.Builder, timestamp moldau.Timestamp, keys [][
 	for _, key := range keys {
 		r := record.Record{Timestamp: timestamp, Key: key, Value: []byte("v")}
 		if delay, ok := bytes.CutPrefix(key, []byte("+")); ok {
-			r.Headers = []moldau.Header{{Key: []byte(DelayHeader), Value: delay}}
+			r.Headers = []moldau.Header{{Key: []byte(record.DelayHeader), Value: delay}}
 		}
 		b.Add(r)
 	}

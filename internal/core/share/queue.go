@@ -54,9 +54,8 @@ func BusyWait(sinceAcquisition time.Duration) time.Duration {
 	return max(sinceAcquisition/16, 2*time.Millisecond)
 }
 
-// extensionsMax is enough for the last of the records that a member may hold by default. The limit
-// lets a job that hangs expire while other threads of its worker finish theirs.
-const extensionsMax = pacedRecordsMax - 1
+// extensionsMax lets a job that hangs expire while other threads of its worker finish theirs.
+const extensionsMax = 9
 
 // ExtendLocks restarts the locks of a queue's member that has acknowledged another record. Most
 // workers run their jobs in turn, and the lock duration is meant for one job.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -12,15 +13,11 @@ import (
 	"github.com/moldau/moldau/internal/proto/staterecord"
 )
 
-const (
-	// DelayHeader makes a queue deliver a record no earlier than this long after its timestamp. The value
-	// is milliseconds in decimal digits. Every leader derives the same time from it, so it is not stored.
-	DelayHeader = "moldau.delay.ms"
-	// DelayMax limits the delay of one record, because waiting records fill the window.
-	DelayMax = 15 * time.Minute
-)
+// DelayMax limits the delay of one record, because waiting records fill the window.
+const DelayMax = 15 * time.Minute
 
-// A recordDelay is the DelayHeader of one record.
+// A recordDelay is the DelayHeader of one record. Every leader derives the same time from it, so it is
+// not stored.
 type recordDelay struct {
 	offset    moldau.Offset
 	timestamp moldau.Timestamp
@@ -29,7 +26,8 @@ type recordDelay struct {
 }
 
 func parseDelay(value []byte) (delay time.Duration, problem string) {
-	ms, err := strconv.ParseUint(string(value), 10, 32) // the maximum if it is out of range
+	whole, _, _ := strings.Cut(string(value), ".") // a producer may have calculated with floats
+	ms, err := strconv.ParseUint(whole, 10, 32)    // the maximum if it is out of range
 	switch {
 	case errors.Is(err, strconv.ErrSyntax):
 		return 0, "is not milliseconds in decimal digits, and counts as none"
@@ -41,14 +39,15 @@ func parseDelay(value []byte) (delay time.Duration, problem string) {
 
 // addDelays must precede the extents of b. Records that cannot be decoded have no delay.
 func (sc *Scan) addDelays(b record.Batch, codecs *record.Codecs) {
-	_ = b.FindHeaders(codecs, DelayHeader, func(offset moldau.Offset, timestamp moldau.Timestamp, value []byte) bool {
-		if offset >= sc.next {
-			d := recordDelay{offset: offset, timestamp: timestamp}
-			d.delay, d.problem = parseDelay(value)
-			sc.delays = append(sc.delays, d)
-		}
-		return len(sc.delays) < windowMax+lookAheadMax // later records lie beyond the window
-	})
+	_ = b.FindHeaders(codecs, record.DelayHeader,
+		func(offset moldau.Offset, timestamp moldau.Timestamp, value []byte) bool {
+			if offset >= sc.next {
+				d := recordDelay{offset: offset, timestamp: timestamp}
+				d.delay, d.problem = parseDelay(value)
+				sc.delays = append(sc.delays, d)
+			}
+			return len(sc.delays) < windowMax+lookAheadMax // later records lie beyond the window
+		})
 }
 
 // applyDelays applies those from first to before end, whose records are about to be examined. It
@@ -73,7 +72,7 @@ func (p *Partition) applyDelay(s *span, d recordDelay) {
 	s.due = p.dueIn(d.delay - age)
 	if d.problem != "" {
 		p.stats.InvalidDelays++
-		p.delayWarning = fmt.Sprintf("the header %s at offset %d %s", DelayHeader, d.offset, d.problem)
+		p.delayWarning = fmt.Sprintf("the header %s at offset %d %s", record.DelayHeader, d.offset, d.problem)
 	}
 }
 

@@ -293,11 +293,11 @@ func TestSessionAfterAnIdleConnection(t *testing.T) {
 
 func TestHangingJobExpiresWhileItsWorkerFinishesOthers(t *testing.T) {
 	withShareFetch(t, 1, nil, func(c *shareFetchTest) {
-		c.configureGroup(asQueue, "share.record.lock.duration.ms=15000", "moldau.queue.member.max.records=2000")
-		c.produceBatch("t", 0, 101, 1)
+		c.configureGroup(asQueue, "share.record.lock.duration.ms=15000", "moldau.queue.member.max.records=20")
+		c.produceBatch("t", 0, 11, 1)
 		a, b := c.member("a"), c.member("b")
-		a.expectFetch("p0 0-100 #1")
-		for offset := int64(1); offset <= 100; offset++ {
+		a.expectFetch("p0 0-10 #1")
+		for offset := int64(1); offset <= 10; offset++ {
 			time.Sleep(5 * time.Second)
 			a.expectAcknowledge(errcode.None, ackRange(offset, offset, share.Accept))
 		}

@@ -93,6 +93,10 @@ func (b Batch) excerpts(c *Codecs, read excerptReader) iter.Seq2[Excerpt, error]
 	}
 }
 
+// DelayHeader makes a queue deliver a record no earlier than this long after its timestamp. The value is
+// milliseconds in decimal digits.
+const DelayHeader = "moldau.delay.ms"
+
 // FindHeaders visits the value of the last header with a key in each record that has one, until visit
 // returns false. It looks at the first 1,000 headers of the records of up to 16 MiB. Like FindTimestamp,
 // it may wait, and may return ErrUnreadable.

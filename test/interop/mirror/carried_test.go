@@ -137,8 +137,8 @@ func TestMirrorLeavesALocalQueueAlone(t *testing.T) {
 	r.runAt(r.sourceAddress, "", "queue", "create", "jobs", "--attempts", "9")
 	r.runAt(r.targetAddress, "", "queue", "create", "jobs", "--topic", "own", "--dead-letter-topic", "dlq.own")
 	r.write(r.source, "jobs")
-	r.expect("create prod", 0, "other queues have their names here: jobs")
-	r.expect("promote prod --wait 1m", 0, "2 of 2 topics promoted")
+	r.expect("create prod", 0, "copies 2 topics")
+	r.expect("promote prod --wait 1m", 0, "other queues have their names here: jobs")
 	r.runAt(r.targetAddress, `(?ms)^topics +own$.*dlq.own$.*^attempts +5$`, "queue", "describe", "jobs")
 }
 
