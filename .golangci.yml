@@ -56,8 +56,8 @@ linters:
       # kit/env wraps the real environment, and status reports on the real process.
       - path: ^internal/(kit/env/|node/observe/status/process(_linux)?\.go$)
         linters: [forbidigo]
-      # The AWS credential chain is defined by the environment variables of the real process.
-      - path: ^internal/store/objectstore/s3_credentials\.go$
+      # The logins and endpoints of the clouds are defined by the environment variables of the real process.
+      - path: ^internal/store/objectstore/(azure_login|google|s3|s3_credentials)\.go$
         linters: [forbidigo]
       # The path of kinit's ticket cache is defined by the user and the environment of the real process.
       - path: ^internal/security/kerberos/login_settings\.go$

@@ -54,7 +54,7 @@ tar -xzf "$release"/moldau_*_"$platform".tar.gz -C archive --strip-components 1
 grep -q franz-go archive/THIRD_PARTY_LICENSES
 grep -q iceberg-go archive/THIRD_PARTY_LICENSES
 test -s archive/completions/moldau.zsh
-test "$(stat -c %s archive/moldau)" -le 60000000
+test "$(stat -c %s archive/moldau)" -le 70000000
 system_path=$PATH
 PATH=$HOME/archive:$PATH
 moldau version

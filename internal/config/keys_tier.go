@@ -35,11 +35,11 @@ var tierKeys = []keyDef{
 	{"moldau.remote.storage.region", TypeString, "", anyValue, static, implemented,
 		"Region of the S3 bucket; empty uses AWS_REGION or asks the service."},
 	{"moldau.remote.storage.timeout.ms", TypeInt, "20000", atLeast(1), static, implemented,
-		"Time after which an S3 request without progress fails, in milliseconds; " +
+		"Time after which a request to the bucket without progress fails, in milliseconds; " +
 			"for writes it grows with the size and with each timeout."},
 	// This is moldau.remote.storage.url.
 	{RemoteStorageURLKey, TypeString, "", anyValue, static, implemented,
-		"Location of remote storage, as s3://bucket/prefix or file:///path, which all brokers must share; " +
+		"Location of remote storage, as an s3://, gs://, abfss:// or file:// URL, which all brokers must share; " +
 			"empty disables tiered storage."},
 	{"moldau.remote.storage.verify.records", TypeBoolean, "true", anyValue, clusterWide, implemented,
 		"Whether a leader downloads and checks an object before it deletes the local records; " +

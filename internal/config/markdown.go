@@ -55,7 +55,7 @@ func essentialSections() []essentialSection {
 			{"moldau.http.listener", "Set `:9644` to reach the console, metrics and probes from other machines."},
 			{"moldau.schema.registry.listener", "Set `:8081` to serve the schema registry."},
 			{"moldau.rest.listener", "Set `:8082` to produce and consume over HTTP."},
-			{"moldau.remote.storage.url", "Name a bucket as `s3://BUCKET/PREFIX` to allow tiered topics."},
+			{"moldau.remote.storage.url", "Name a bucket with `s3://`, `gs://` or `abfss://` to allow tiered topics."},
 		}},
 		{"Security", ScopeBroker, []essentialKey{
 			{"listener.security.protocol.map", "Choose `SSL` or `SASL_SSL` for each listener, by its name."},

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/moldau/moldau/internal/kit/redact"
 )
 
 // RemoteGraceKey is the broker key of RemoteStorage.GraceMs.
@@ -14,7 +16,7 @@ const RemoteGraceKey = "moldau.remote.storage.deletion.grace.ms"
 
 // RemoteStorage holds a broker's settings for tiered storage (KIP-405).
 type RemoteStorage struct {
-	URL      string // s3://bucket/prefix or file:///path; empty if the broker has no remote storage
+	URL      string // one of StoreURLForms; empty if the broker has no remote storage
 	Endpoint string // URL of the S3 service; empty: from the environment, or Amazon S3
 	Region   string // empty: from the environment, or detected
 
@@ -71,6 +73,10 @@ const (
 	RemoteStorageEnableKey = "remote.storage.enable"
 )
 
+// StoreURLForms lists the URLs of object stores, for messages.
+const StoreURLForms = "s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, " +
+	"abfss://CONTAINER@ACCOUNT.dfs.core.windows.net/PREFIX or file:///PATH"
+
 // systemEnableKey turns on tiered storage in Kafka. Here it follows RemoteStorageURLKey.
 const systemEnableKey = "remote.log.storage.system.enable"
 
@@ -119,9 +125,9 @@ func (r *reader) readRemoteStorage(b *Broker) {
 	}
 	// Clients can read the URL, and the error must not repeat a secret.
 	u, err := url.Parse(b.RemoteStorage.URL)
-	isSupported := err == nil && (u.Scheme == "s3" || u.Scheme == "file")
-	if !isSupported || u.User != nil {
-		r.fail("%s must be s3://bucket/prefix or file:///path, without credentials", RemoteStorageURLKey)
+	isSupported := err == nil && slices.Contains([]string{"s3", "gs", "abfss", "file"}, u.Scheme)
+	if !isSupported || redact.URL(b.RemoteStorage.URL) != b.RemoteStorage.URL {
+		r.fail("%s must be %s, without credentials", RemoteStorageURLKey, StoreURLForms)
 	}
 	if strings.Contains(b.RemoteStorage.Endpoint, "@") {
 		r.fail("moldau.remote.storage.endpoint must not contain credentials; " +

@@ -58,11 +58,14 @@ func TestResolveTier(t *testing.T) {
 
 func TestResolveRemoteStorage(t *testing.T) {
 	for static, want := range map[string]string{
+		"moldau.remote.storage.url=gs://bucket":                                              "<nil>",
+		"moldau.remote.storage.url=abfss://logs@acme.dfs.core.windows.net":                   "<nil>",
+		"moldau.remote.storage.url=abfss://logs@acme.dfs.core.windows.net?sig=secret":        "without credentials",
 		"moldau.remote.storage.url=s3://bucket/prefix remote.log.storage.system.enable=true": "<nil>",
 		"remote.log.storage.system.enable=true remote.log.storage.manager.class.name=a.B":    "<nil>",
 		"moldau.remote.storage.url=file:///a remote.log.storage.system.enable=false":         "contradicts",
-		"moldau.remote.storage.url=/a":                 "must be s3://",
-		"moldau.remote.storage.url=s3://key:canary@b/": "without credentials",
+		"moldau.remote.storage.url=/a":                                                       "must be s3://",
+		"moldau.remote.storage.url=s3://key:canary@b/":                                       "without credentials",
 	} {
 		_, err := ResolveBroker(pairs(static))
 		if !strings.Contains(fmt.Sprint(err), want) || strings.Contains(fmt.Sprint(err), "canary") {

@@ -392,6 +392,11 @@ var importRules = []importRule{
 		reason:  "quorum hides the consensus library",
 	},
 	{
+		imports: "cloud.google.com/go/compute/metadata github.com/aws github.com/Azure/azure-sdk-for-go",
+		onlyIn:  "internal/store/objectstore$",
+		reason:  "objectstore hides the clouds, and the secrets in the errors of their libraries",
+	},
+	{
 		imports: "github.com/minio/minio-go",
 		onlyIn:  "bench/tier internal/store/objectstore$",
 		reason:  "objectstore hides the S3 client and the differences between servers",

@@ -168,7 +168,7 @@ securityContext:
 fullnameOverride: "" # the name of the StatefulSet and the Service; it cannot be changed later
 commonLabels: {}
 commonAnnotations: {}
-podLabels: {}
+podLabels: {} # a workload identity of Azure needs azure.workload.identity/use: "true"
 podAnnotations: {}
 
 # Whether two pods may share a Kubernetes node. Allow it only for tests.

@@ -5,6 +5,7 @@
 package redact
 
 import (
+	"cmp"
 	"errors"
 	"net/url"
 	"regexp"
@@ -16,6 +17,8 @@ const Hidden = "(hidden)"
 
 var (
 	scheme = regexp.MustCompile(`^\s*[A-Za-z][A-Za-z0-9+.-]*://`)
+	// azureContainer matches the name of a container, which stands in the place of a user.
+	azureContainer = regexp.MustCompile(`^\s*abfss?://[a-z0-9-]{3,63}@`)
 	// nextURL matches the comma that ends an element of a list, and the scheme of the next one.
 	nextURL = regexp.MustCompile(`,\s*[A-Za-z][A-Za-z0-9+.-]*://`)
 	// laterUserInfo matches user:password@ in a later element of a list that has no scheme.
@@ -31,7 +34,7 @@ func URL(text string) string {
 	if next := nextURL.FindStringIndex(text); next != nil {
 		return URL(text[:next[0]]) + "," + URL(text[next[0]+1:])
 	}
-	prefix := scheme.FindString(text)
+	prefix := cmp.Or(azureContainer.FindString(text), scheme.FindString(text))
 	rest := secretParameter.ReplaceAllString(text[len(prefix):], "${1}"+Hidden)
 	isFile := prefix == "" && strings.HasPrefix(rest, "file:") // as in file:/a@b, which is only a path
 	if isFile || !hasUserInfo(text[len(prefix):]) {

@@ -18,6 +18,8 @@ func TestURL(t *testing.T) {
 		"https://s3cret@idp":                       "https://(hidden)@idp",
 		"https://user:s3/c#r@e,t@idp/token":        "https://(hidden)@idp/token",
 		"https://user:s3?key=cret@idp/token":       "https://(hidden)",
+		"abfss://logs@acme.test/a?sig=s3cret":      "abfss://logs@acme.test/a?sig=(hidden)",
+		"abfss://logs:s3cret@acme.test":            "abfss://(hidden)@acme.test",
 		"user:s3cret@minio:9000":                   "(hidden)@minio:9000",
 		"http://a:s3cret@one, http://b:s3cret@two": "http://(hidden)@one, http://(hidden)@two",
 		"https://idp/?a=b&Client_Secret=s3cret&c=": "https://idp/?a=b&Client_Secret=(hidden)&c=",

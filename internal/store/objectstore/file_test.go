@@ -108,11 +108,12 @@ func TestInvalidKeys(t *testing.T) {
 }
 
 func TestParseURL(t *testing.T) {
+	const host = "acme.dfs.core.windows.net"
 	for url, want := range map[string]objectstore.Location{
-		"s3://bucket":           {Bucket: "bucket"},
-		"s3://bucket/":          {Bucket: "bucket"},
-		"s3://bucket/a/b":       {Bucket: "bucket", Path: "a/b/"},
-		"s3://bucket/a/":        {Bucket: "bucket", Path: "a/"},
+		"s3://bucket":           {Scheme: "s3", Bucket: "bucket"},
+		"s3://bucket/":          {Scheme: "s3", Bucket: "bucket"},
+		"s3://bucket/a/b":       {Scheme: "s3", Bucket: "bucket", Path: "a/b/"},
+		"s3://bucket/a/":        {Scheme: "s3", Bucket: "bucket", Path: "a/"},
 		"file:///mnt/a%20b/":    {Path: filepath.FromSlash("/mnt/a b")},
 		"file://relative/path":  {},
 		"file:///":              {},
@@ -120,7 +121,13 @@ func TestParseURL(t *testing.T) {
 		"s3://host:9000/bucket": {},
 		"s3://bucket/a/../b":    {},
 		"s3://id:secret@bucket": {},
-		"gs://bucket":           {},
+		"gs://bucket/a":         {Scheme: "gs", Bucket: "bucket", Path: "a/"},
+
+		"abfss://logs@" + host + "/a":           {Scheme: "abfss", Bucket: "logs", Host: host, Path: "a/"},
+		"abfss://" + host + "/a":                {},
+		"abfss://logs:secret@" + host:           {},
+		"abfss://logs@" + host + "?sig=secret":  {},
+		"abfss://logs@" + host + ".example.com": {},
 	} {
 		got, err := objectstore.ParseURL(url)
 		if got != want || (err != nil) != (want == objectstore.Location{}) ||

@@ -6,15 +6,18 @@ import (
 	"io/fs"
 	"net/url"
 	"path/filepath"
+	"regexp"
 	"strings"
+
+	"github.com/moldau/moldau/internal/kit/redact"
 
 	"github.com/moldau/moldau/internal/config"
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// Open returns the store at rawURL, which is "s3://bucket/prefix" or "file:///path". It does not
-// contact the store; see Check. A directory is created by the first Put. A bucket must exist, and
-// its credentials and region come from the standard AWS environment variables, files and services.
+// Open returns the store at a URL that ParseURL accepts. It does not contact the store; see Check. A
+// directory is created by the first Put. A bucket must exist, and its credentials come from the
+// standard environment variables, files and services of its cloud.
 func Open(e env.Env, rawURL string, options Options) (Store, error) {
 	location, err := ParseURL(rawURL)
 	if err != nil {
@@ -23,41 +26,83 @@ func Open(e env.Env, rawURL string, options Options) (Store, error) {
 	if location.Bucket == "" {
 		return &fileStore{env: e, root: location.Path}, nil
 	}
-	s, err := OpenS3(e, location, options)
+	return OpenBucket(e, location, options)
+}
+
+// OpenBucket is Open for a location that has a bucket.
+func OpenBucket(e env.Env, location Location, options Options) (b Bucket, err error) {
+	if location.Scheme == schemeS3 {
+		b, err = OpenS3(e, location, options)
+	} else {
+		b, err = openCloudBucket(e, location, options)
+	}
 	if err != nil {
 		return nil, err
 	}
-	return s, nil
+	return b, nil
 }
+
+const (
+	schemeS3     = "s3"
+	schemeGoogle = "gs"
+	schemeAzure  = "abfss"
+)
+
+// azureAuthority admits only the domains of Azure, because the host gets an access token.
+var azureAuthority = regexp.MustCompile(
+	`^[a-z0-9-]{3,63}@[a-z0-9]+\.dfs\.core\.(windows\.net|usgovcloudapi\.net|chinacloudapi\.cn)$`)
 
 // Location is a parsed store URL.
 type Location struct {
-	// Bucket is empty for a directory.
+	// Scheme is "s3", "gs" or "abfss", or empty for a directory.
+	Scheme string
+	// Bucket is empty for a directory. For Azure, it is the container.
 	Bucket string
+	// Host is that of an Azure storage account, such as "acme.dfs.core.windows.net".
+	Host string
 	// Path is the directory, or the prefix of the keys, which is empty or ends with a slash.
 	Path string
 }
 
-// ParseURL parses "s3://bucket", "s3://bucket/prefix" or "file:///path".
+// ParseURL parses one of config.StoreURLForms. The prefix is optional.
 func ParseURL(rawURL string) (Location, error) {
-	const forms = "use s3://BUCKET/PREFIX or file:///PATH"
+	const forms = "use " + config.StoreURLForms
 	u, err := url.Parse(rawURL)
-	if err != nil || u.User != nil || u.RawQuery != "" || u.Fragment != "" {
+	isAzure := err == nil && u.Scheme == schemeAzure && azureAuthority.MatchString(u.User.String()+"@"+u.Host)
+	if err != nil || (u.User != nil && !isAzure) || u.RawQuery+u.Fragment != "" {
 		// The URL is not quoted, because it may contain a secret.
 		return Location{}, errors.New("invalid object store URL: " + forms + ", without credentials or parameters")
 	}
-	isLocalFile := u.Scheme == "file" && (u.Host == "" || u.Host == "localhost")
-	isBucket := u.Scheme == "s3" && u.Host != "" && u.Port() == ""
+	var location Location
 	prefix := strings.Trim(u.Path, "/")
+	isLocalFile := u.Scheme == "file" && (u.Host == "" || u.Host == "localhost")
 	switch {
 	case isLocalFile && prefix != "":
 		return Location{Path: filepath.Clean(config.PathOfFileURL(u.Path))}, nil
-	case isBucket && prefix == "":
-		return Location{Bucket: u.Host}, nil
-	case isBucket && checkKey(prefix) == nil:
-		return Location{Bucket: u.Host, Path: prefix + "/"}, nil
+	case isAzure:
+		location = Location{Scheme: u.Scheme, Bucket: u.User.Username(), Host: u.Host}
+	case (u.Scheme == schemeS3 || u.Scheme == schemeGoogle) && u.Port() == "":
+		location = Location{Scheme: u.Scheme, Bucket: u.Host}
 	}
-	return Location{}, fmt.Errorf("invalid object store URL %q: %s", rawURL, forms)
+	if prefix != "" {
+		location.Path = prefix + "/"
+	}
+	if location.Bucket == "" || checkPrefix(location.Path) != nil {
+		return Location{}, fmt.Errorf("invalid object store URL %q: %s", redact.URL(rawURL), forms)
+	}
+	return location, nil
+}
+
+// wrap adds the operation and the URL of an object in a bucket to err, which may be nil.
+func (l Location) wrap(operation, key string, err error) error {
+	if err == nil {
+		return nil
+	}
+	authority := l.Bucket
+	if l.Host != "" {
+		authority += "@" + l.Host
+	}
+	return fmt.Errorf("%s %s://%s/%s%s: %w", operation, l.Scheme, authority, l.Path, key, err)
 }
 
 // maxElementBytes is the longest file name, which also limits the keys of MinIO.

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/md5"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -12,6 +11,7 @@ import (
 	"iter"
 	"net/http"
 	"net/url"
+	"os"
 	"strings"
 	"time"
 
@@ -24,20 +24,17 @@ import (
 )
 
 const (
-	// s3Attempts is how often a request is sent before its temporary failure is returned. The
-	// attempts are less than a second apart; the caller handles longer outages.
-	s3Attempts = 3
 	// deniedPutAttempts and deniedPutBackoff apply to a Put that the server denies.
 	deniedPutAttempts = 5
 	deniedPutBackoff  = 50 * time.Millisecond
 )
 
-// S3 is a Store that keeps objects below a prefix of a bucket.
+// S3 is a Bucket in Amazon S3 or a compatible server.
 type S3 struct {
 	client      minio.Core
 	clock       env.Clock
 	transport   *http.Transport
-	credentials *credentialChain
+	credentials *awsCredentials
 	Location    // the bucket, and in Path the prefix of all keys
 
 	// These apply to every request that creates an object, because a bucket policy may demand them.
@@ -45,15 +42,13 @@ type S3 struct {
 	storageClass string
 }
 
-// OpenS3 is Open for a location that has a bucket.
+// OpenS3 is OpenBucket for an s3:// location.
 func OpenS3(e env.Env, location Location, options Options) (*S3, error) {
 	if err := s3utils.CheckValidBucketName(location.Bucket); err != nil {
 		return nil, fmt.Errorf("invalid bucket name %q: %w", location.Bucket, err)
 	}
-	settings := readAWSSettings()
-	settings.region = cmp.Or(options.Region, settings.region)
-	settings.given = options.Credentials
-	endpoint, err := parseEndpoint(cmp.Or(options.Endpoint, settings.s3Endpoint, "s3.amazonaws.com"))
+	endpoint, err := parseEndpoint(
+		cmp.Or(options.Endpoint, os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL"), "s3.amazonaws.com"))
 	if err != nil {
 		return nil, err
 	}
@@ -68,23 +63,23 @@ func OpenS3(e env.Env, location Location, options Options) (*S3, error) {
 	if err := options.checkStorageClass(); err != nil {
 		return nil, err
 	}
-	if options.Timeout < 0 {
-		return nil, fmt.Errorf("invalid timeout %v: it must be positive", options.Timeout)
-	}
-	timeout := cmp.Or(options.Timeout, defaultTimeout)
-	transport, err := newTransport(e, settings.caBundle, timeout)
+	timeout, err := options.timeout()
 	if err != nil {
 		return nil, err
 	}
-	chain := newCredentialChain(e.Clock, transport, settings)
+	transport, err := newTransport(e, os.Getenv("AWS_CA_BUNDLE"), timeout)
+	if err != nil {
+		return nil, err
+	}
+	provider := newAWSCredentials(e.Clock, options)
 	// stallTransport fails a request that makes no progress for the timeout.
 	client, err := minio.NewCore(endpoint.Host, &minio.Options{
-		Creds:        credentials.New(chain),
+		Creds:        credentials.New(provider),
 		Secure:       endpoint.Scheme == "https",
 		Transport:    &stallTransport{next: transport, clock: e.Clock, timeout: timeout},
 		BucketLookup: lookup,
-		Region:       settings.region,
-		MaxRetries:   s3Attempts,
+		Region:       cmp.Or(options.Region, os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION")),
+		MaxRetries:   requestAttempts,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("invalid S3 endpoint %s: %w", endpoint, err)
@@ -93,7 +88,7 @@ func OpenS3(e env.Env, location Location, options Options) (*S3, error) {
 		client:       *client,
 		clock:        e.Clock,
 		transport:    transport,
-		credentials:  chain,
+		credentials:  provider,
 		Location:     location,
 		encryption:   encryption,
 		storageClass: options.StorageClass,
@@ -110,7 +105,7 @@ func parseEndpoint(endpoint string) (*url.URL, error) {
 	isOnlyHost := isHTTP && u.Host != "" && u.User == nil && u.RequestURI() == "/"
 	if !isOnlyHost {
 		// The endpoint is not quoted, because it may contain a secret.
-		return nil, errors.New("invalid S3 endpoint: use https://HOST:PORT or http://HOST:PORT, " +
+		return nil, errors.New("invalid endpoint: use https://HOST:PORT or http://HOST:PORT, " +
 			"without a path or credentials")
 	}
 	return u, nil
@@ -133,11 +128,11 @@ func (s *S3) put(ctx context.Context, key string, r io.ReaderAt, size int64, opt
 	if err := checkPut(key, size); err != nil {
 		return s.wrap("put", key, err)
 	}
-	hash := md5.New()
-	if _, err := io.Copy(hash, newRangeReader(ctx, r, 0, size)); err != nil {
+	sum, err := computeMD5(ctx, r, size)
+	if err != nil {
 		return s.wrap("put", key, err)
 	}
-	checksum := base64.StdEncoding.EncodeToString(hash.Sum(nil))
+	checksum := base64.StdEncoding.EncodeToString(sum)
 	for attempt := 1; ; attempt++ {
 		// MinIO may deny a write while a concurrent delete removes the last object of its folder.
 		err := s.upload(ctx, key, r, size, checksum, options)
@@ -160,22 +155,6 @@ func (s *S3) upload(
 	_, err := s.client.PutObject(ctx, s.Bucket, s.Path+key, body, size, checksum, "" /* SHA-256 */, options)
 	// The classify methods convert to this package's errors, and name the IAM action in the remedy.
 	return s.classifyWrite(ctx, "s3:PutObject", err)
-}
-
-// cancelingReader cancels a Put whose source fails. The client would otherwise retry the request
-// and report a network error.
-type cancelingReader struct {
-	ctx    context.Context
-	cancel context.CancelCauseFunc
-	source io.ReaderAt
-}
-
-func (r cancelingReader) ReadAt(p []byte, offset int64) (int, error) {
-	n, err := newRangeReader(r.ctx, r.source, offset, int64(len(p))).Read(p)
-	if err != nil && len(p) > 0 {
-		r.cancel(err)
-	}
-	return n, err
 }
 
 func (s *S3) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error) {
@@ -219,58 +198,17 @@ func (s *S3) Stat(ctx context.Context, key string) (int64, error) {
 }
 
 // getRange requests a range that is not empty, and also returns the size of the whole object.
-func (s *S3) getRange(ctx context.Context, key string, offset, length int64) (*s3Reader, int64, error) {
+func (s *S3) getRange(ctx context.Context, key string, offset, length int64) (io.ReadCloser, int64, error) {
 	var options minio.GetObjectOptions
-	options.Set("Range", fmt.Sprintf("bytes=%d-%d", offset, offset+length-1))
+	options.Set("Range", formatRange(offset, length))
 	body, info, header, err := s.client.GetObject(ctx, s.Bucket, s.Path+key, options)
 	if err != nil {
 		return nil, 0, s.classify(ctx, "s3:GetObject", err)
 	}
-	// Some servers send a range with status 200, so only Content-Range tells what the body is. An
-	// empty body holds no range, whatever that header says, and counts as an empty object.
-	first := int64(0)
-	last := info.Size - 1
-	size := info.Size
-	if contentRange := header.Get("Content-Range"); contentRange != "" && info.Size != 0 {
-		if _, err := fmt.Sscanf(contentRange, "bytes %d-%d/%d", &first, &last, &size); err != nil {
-			size = -1 // unknown
-		}
-	}
-	if size >= 0 {
-		err = checkRange(offset, length, size) // servers shorten a range that is too long
-	}
-	coversRange := size >= 0 && first == offset && last >= offset+length-1
-	if err == nil && !coversRange {
-		err = fmt.Errorf("%w: %s does not support range requests: it sent Content-Range %q for %d bytes at %d",
-			ErrEndpoint, s.client.EndpointURL(), header.Get("Content-Range"), length, offset)
-	}
-	if err != nil {
-		return nil, 0, errors.Join(err, body.Close())
-	}
-	return &s3Reader{ReadCloser: body, ctx: ctx, store: s, key: key, remaining: length}, size, nil
-}
-
-// s3Reader reads the body of a response. It fails if the body ends early.
-type s3Reader struct {
-	io.ReadCloser
-	ctx       context.Context
-	store     *S3
-	key       string
-	remaining int64
-}
-
-func (r *s3Reader) Read(p []byte) (int, error) {
-	if r.remaining == 0 {
-		return 0, io.EOF
-	}
-	n, err := r.ReadCloser.Read(p[:min(int64(len(p)), r.remaining)])
-	r.remaining -= int64(n)
-	if err == nil || r.remaining == 0 {
-		return n, nil
-	}
-	// The cause is not wrapped: a caller could mistake an EOF error for a truncated object.
-	err = fmt.Errorf("the response ended %d bytes early: %v", r.remaining, err)
-	return n, r.store.wrap("get", r.key, r.store.classify(r.ctx, "s3:GetObject", err))
+	response := rangeResponse{body, info.Size, header.Get("Content-Range")}
+	return response.open(offset, length, func(err error) error {
+		return s.wrap("get", key, s.classify(ctx, "s3:GetObject", err))
+	})
 }
 
 func (s *S3) Delete(ctx context.Context, key string) error {
@@ -302,30 +240,11 @@ func (s *S3) Copy(ctx context.Context, from, to string) error {
 }
 
 func (s *S3) List(ctx context.Context, prefix string) iter.Seq2[Object, error] {
-	return func(yield func(Object, error) bool) {
-		err := s.list(ctx, prefix, true /* recursive */, func(o Object) bool { return o.isFolder() || yield(o, nil) })
-		if err != nil {
-			yield(Object{}, err)
-		}
-	}
+	return listObjects(ctx, s.list, prefix)
 }
 
-// Folders returns the first elements of the keys that have several, in no particular order. It may
-// include a folder whose objects have all been deleted.
-func (s *S3) Folders(ctx context.Context) (names []string, err error) {
-	err = s.list(ctx, "" /* prefix */, false /* recursive */, func(o Object) bool {
-		if o.isFolder() && o.Key != "" {
-			names = append(names, strings.TrimSuffix(o.Key, "/"))
-		}
-		return true
-	})
-	return names, err
-}
+func (s *S3) Folders(ctx context.Context) ([]string, error) { return listFolders(ctx, s.list) }
 
-// isFolder reports whether an entry of a listing represents a folder, which may be the root.
-func (o Object) isFolder() bool { return o.Key == "" || strings.HasSuffix(o.Key, "/") }
-
-// list calls visit for each entry below prefix until it returns false.
 func (s *S3) list(ctx context.Context, prefix string, recursive bool, visit func(Object) bool) error {
 	err := checkPrefix(prefix)
 	if err != nil {
@@ -346,11 +265,3 @@ func (s *S3) list(ctx context.Context, prefix string, recursive bool, visit func
 }
 
 func (s *S3) Close() { s.transport.CloseIdleConnections() }
-
-// wrap adds the operation and the URL of the object to err, which may be nil.
-func (s *S3) wrap(operation, key string, err error) error {
-	if err == nil {
-		return nil
-	}
-	return fmt.Errorf("%s s3://%s/%s%s: %w", operation, s.Bucket, s.Path, key, err)
-}

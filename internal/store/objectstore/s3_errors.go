@@ -109,8 +109,7 @@ func (s *S3) classifyResponse(action string, r minio.ErrorResponse) error {
 	case status == http.StatusForbidden:
 		return fmt.Errorf("%w: %s; allow %s on the bucket for the credentials from %s",
 			ErrPermission, detail, action, s.credentials.source())
-	case status >= 500, status == http.StatusTooManyRequests, status == http.StatusRequestTimeout,
-		r.Code == "RequestTimeout":
+	case isTemporaryStatus(status), r.Code == "RequestTimeout":
 		return fmt.Errorf("%w: %s", ErrUnavailable, detail)
 	case strings.HasPrefix(r.Code, fmt.Sprint(status)): // the body was not an S3 error
 		return fmt.Errorf("%w: %s; use the scheme, host and port of the S3 API", ErrEndpoint, detail)

@@ -1,6 +1,7 @@
 package objectstore
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/http"
@@ -11,7 +12,8 @@ import (
 	"github.com/minio/minio-go/v7/pkg/encrypt"
 )
 
-// Options select the service for an s3:// URL, and how objects are written to it.
+// Options select the service for an s3:// URL, and how objects are written to it. The other
+// clouds take Timeout and Credentials, and Endpoint only with Credentials.
 type Options struct {
 	// Endpoint is the URL of an S3 server, such as "https://s3.example.com:9000". The default is
 	// $AWS_ENDPOINT_URL_S3, $AWS_ENDPOINT_URL or Amazon S3.
@@ -37,8 +39,24 @@ type Options struct {
 	StorageClass string
 }
 
-// Credentials are the keys of an S3 user. Only temporary ones have a session token.
-type Credentials struct{ AccessKey, SecretKey, SessionToken string }
+// Credentials are those that a caller supplies, such as the ones that an Iceberg catalog vends.
+type Credentials struct {
+	// These are the keys of an S3 user. Only temporary ones have a session token. For Azure, SecretKey
+	// is the key of the account.
+	AccessKey, SecretKey, SessionToken string
+	// Token is an OAuth access token for Google, or a SAS token for Azure.
+	Token string
+}
+
+// givenSource names Options.Credentials in error messages.
+const givenSource = "the configuration"
+
+func (o Options) timeout() (time.Duration, error) {
+	if o.Timeout < 0 {
+		return 0, fmt.Errorf("invalid timeout %v: it must be positive", o.Timeout)
+	}
+	return cmp.Or(o.Timeout, defaultTimeout), nil
+}
 
 const storageClassHeader = "X-Amz-Storage-Class"
 

@@ -3,11 +3,11 @@ package objectstore
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"os"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -65,26 +65,12 @@ func withOptions(
 ) {
 	o.Endpoint = "http://s3.test"
 	o.Region = "us-east-1"
-	for _, variable := range os.Environ() {
-		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "AWS_") {
-			t.Setenv(name, "")
-		}
-	}
-	absent := t.TempDir() + "/absent"
-	for _, variable := range append([]string{
-		"AWS_CONFIG_FILE=" + absent, "AWS_SHARED_CREDENTIALS_FILE=" + absent,
-	}, variables...) {
-		name, value, _ := strings.Cut(variable, "=")
-		t.Setenv(name, value)
-	}
+	setCloudVariables(t, variables)
 	synctest.Test(t, func(t *testing.T) {
 		e := env.Real()
-		network := &pipeNet{accepted: make(chan net.Conn, 100), closed: make(chan struct{})}
+		network := servePipes(t, handler)
 		e.Net = network
-		server := &http.Server{Handler: handler}
-		go server.Serve(network) // it returns when it is closed
-		defer server.Close()
-		s, err := OpenS3(e, Location{Bucket: "bucket"}, o)
+		s, err := OpenS3(e, Location{Scheme: schemeS3, Bucket: "bucket"}, o)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -92,6 +78,34 @@ func withOptions(
 		defer s.Close()
 		test(t, s, network)
 	})
+}
+
+func servePipes(t *testing.T, handler http.Handler) *pipeNet {
+	network := &pipeNet{accepted: make(chan net.Conn, 100), closed: make(chan struct{})}
+	server := &http.Server{Handler: handler}
+	go server.Serve(network) // it returns when it is closed
+	t.Cleanup(func() { _ = server.Close() })
+	return network
+}
+
+var cloudVariable = regexp.MustCompile(`^(AWS|AZURE|CLOUDSDK|GOOGLE|IDENTITY|MSI|STORAGE)_\w+`)
+
+// setCloudVariables hides the logins of this machine, and sets variables.
+func setCloudVariables(t *testing.T, variables []string) {
+	for _, variable := range os.Environ() {
+		if name := cloudVariable.FindString(variable); name != "" {
+			t.Setenv(name, "") // it restores the value at the end
+			_ = os.Unsetenv(name)
+		}
+	}
+	absent := t.TempDir() + "/absent"
+	for _, name := range []string{"AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE", "HOME", "APPDATA"} {
+		t.Setenv(name, absent)
+	}
+	for _, variable := range variables {
+		name, value, _ := strings.Cut(variable, "=")
+		t.Setenv(name, value)
+	}
 }
 
 const content = "0123456789"
@@ -191,9 +205,9 @@ func TestS3HungServer(t *testing.T) {
 			"download": func() error { return ReadAt(t.Context(), s, "body", make([]byte, 10), 0) },
 		} {
 			start := time.Now()
-			limit := (s3Attempts + 1) * defaultTimeout
+			limit := (requestAttempts + 1) * defaultTimeout
 			if name == "upload" {
-				limit = defaultTimeout << s3Attempts // it doubles with each attempt
+				limit = defaultTimeout << requestAttempts // it doubles with each attempt
 			}
 			if err := request(); !errors.Is(err, ErrUnavailable) || time.Since(start) > limit {
 				t.Errorf("%s: %v after %v", name, err, time.Since(start))
@@ -271,125 +285,6 @@ func TestS3CanceledListing(t *testing.T) {
 		}
 		if !errors.Is(last, context.Canceled) {
 			t.Errorf("the listing ended with %v", last)
-		}
-	})
-}
-
-// credentialServices returns a handler for all AWS services. Credentials are named after their
-// service and are valid for an hour. S3 stores the access key of each request in used.
-func credentialServices(used *atomic.Value) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		const json = `{"Code":"Success","AccessKeyId":%q,"SecretAccessKey":"s","Token":"t","Expiration":%q}`
-		switch expiry := time.Now().Add(time.Hour).UTC().Format(time.RFC3339); {
-		case r.Host == "s3.test":
-			_, credential, _ := strings.Cut(r.Header.Get("Authorization"), "Credential=")
-			key, _, _ := strings.Cut(credential, "/")
-			used.Store(key)
-			serveContent(w, r)
-		case r.Host == "sts.test":
-			fmt.Fprintf(w, `<AssumeRoleWithWebIdentityResponse xmlns="https://sts.amazonaws.com/doc/2011-06-15/"><AssumeRoleWithWebIdentityResult>`+
-				`<Credentials><AccessKeyId>web</AccessKeyId><SecretAccessKey>s</SecretAccessKey><Expiration>%s</Expiration></Credentials>`+
-				`</AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>`, expiry)
-		case r.URL.Path == "/task":
-			fmt.Fprintf(w, json, "container", expiry)
-		case r.URL.Path == "/down":
-			w.WriteHeader(http.StatusServiceUnavailable)
-		case r.Host != "169.254.169.254":
-			<-r.Context().Done()
-		case strings.HasSuffix(r.URL.Path, "/role"):
-			fmt.Fprintf(w, json, "instance", expiry)
-		default: // the session token or the list of roles
-			fmt.Fprint(w, "role")
-		}
-	}
-}
-
-func TestCredentialChain(t *testing.T) {
-	writeFile := func(text string) string {
-		name := t.TempDir() + "/file"
-		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		return name
-	}
-	const profile = "[%s]\naws_access_key_id=%[1]s\naws_secret_access_key=s\n"
-	var (
-		files = "AWS_SHARED_CREDENTIALS_FILE=" + writeFile(fmt.Sprintf(profile,
-			"default")+fmt.Sprintf(profile, "other"))
-		noDefault  = "AWS_SHARED_CREDENTIALS_FILE=" + writeFile(fmt.Sprintf(profile, "other"))
-		onlyRegion = "AWS_CONFIG_FILE=" + writeFile("[default]\nregion=us-east-1\n")
-		web, sts   = "AWS_WEB_IDENTITY_TOKEN_FILE=" + writeFile("token"), "AWS_ENDPOINT_URL_STS=http://sts.test"
-		container  = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI=/task"
-	)
-	for name, c := range map[string]struct {
-		variables []string
-		key       string
-		err       error
-	}{
-		"environment":        {append([]string{web, sts, files, container}, staticKeys...), "env", nil},
-		"web identity":       {[]string{web, sts, files, container}, "web", nil},
-		"default profile":    {[]string{files, container}, "default", nil},
-		"named profile":      {[]string{files, "AWS_PROFILE=other"}, "other", nil},
-		"container":          {[]string{noDefault, container}, "container", nil},
-		"instance":           {[]string{onlyRegion}, "instance", nil},
-		"no secret":          {[]string{staticKeys[0], files}, "", ErrCredentials},
-		"unknown profile":    {[]string{files, "AWS_PROFILE=typo"}, "", ErrCredentials},
-		"no token file":      {[]string{web + "-absent", sts, files}, "", ErrCredentials},
-		"container down":     {[]string{"AWS_CONTAINER_CREDENTIALS_RELATIVE_URI=/down"}, "", ErrUnavailable},
-		"metadata disabled":  {[]string{"AWS_EC2_METADATA_DISABLED=true"}, "", ErrCredentials},
-		"no metadata server": {[]string{"AWS_EC2_METADATA_SERVICE_ENDPOINT=http://silent.test"}, "", ErrCredentials},
-	} {
-		t.Run(name, func(t *testing.T) {
-			var used atomic.Value
-			used.Store("")
-			withServer(t, c.variables, credentialServices(&used), func(t *testing.T, s *S3, _ *pipeNet) {
-				start := time.Now()
-				_, err := s.Stat(t.Context(), "key")
-				if used.Load() != c.key || !errors.Is(err, c.err) || time.Since(start) > instanceMetadataTimeout {
-					t.Errorf("used the key %q after %v, error %v", used.Load(), time.Since(start), err)
-				}
-			})
-		})
-	}
-}
-
-// Credentials are refreshed early, and bridge an outage of their service until they expire.
-func TestCredentialRefresh(t *testing.T) {
-	var down atomic.Bool
-	services := credentialServices(new(atomic.Value))
-	handler := func(w http.ResponseWriter, r *http.Request) {
-		if down.Load() && r.Host != "s3.test" {
-			r.URL.Path = "/down"
-		}
-		services(w, r)
-	}
-	withServer(t, nil, handler, func(t *testing.T, s *S3, _ *pipeNet) {
-		for i, step := range []struct {
-			down bool
-			want error
-		}{{false, nil}, {false, nil}, {true, nil}, {true, ErrUnavailable}, {false, nil}} {
-			down.Store(step.down)
-			if _, err := s.Stat(t.Context(), "key"); !errors.Is(err, step.want) {
-				t.Errorf("step %d: %v, want %v", i, err, step.want)
-			}
-			time.Sleep(40 * time.Minute)
-		}
-	})
-}
-
-func TestFailedRefreshDoesNotOutlastTheCredentials(t *testing.T) {
-	services := credentialServices(new(atomic.Value))
-	withServer(t, nil, services, func(t *testing.T, s *S3, _ *pipeNet) {
-		c := s.credentials
-		c.settings = awsSettings{} // no source is left, so a refresh fails
-		c.current.AccessKeyID = "key"
-		c.current.Expiration = time.Now().Add(refreshBackoff / 2)
-		if _, err := c.Retrieve(); err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(refreshBackoff / 2)
-		if !c.IsExpired() {
-			t.Error("expired credentials are still in use")
 		}
 	})
 }

@@ -1,4 +1,5 @@
-// Package objectstore stores immutable objects in an S3 bucket or in a directory.
+// Package objectstore stores immutable objects in a directory, or in a bucket of S3, Google Cloud
+// Storage or Azure Blob Storage.
 //
 // Store uses only the operations on which S3 servers agree. It has no conditional writes, no
 // renames and no listing order, so a caller gives each object a unique key and records that key
@@ -78,7 +79,7 @@ var (
 	ErrNoBucket = errors.New("bucket does not exist")
 	// ErrPermission means that the credentials do not allow the operation.
 	ErrPermission = errors.New("permission denied")
-	// ErrEndpoint means that a server responds, but is not the S3 service of the bucket.
+	// ErrEndpoint means that a server responds, but is not the storage service of the bucket.
 	ErrEndpoint = errors.New("wrong endpoint")
 	// ErrWriteOptions means that the server rejects the encryption, the KMS key or the storage class.
 	ErrWriteOptions = errors.New("unsupported write options")

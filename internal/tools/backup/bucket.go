@@ -21,7 +21,7 @@ const (
 	outageBackoff = 2 * time.Second
 )
 
-// bucket is a Repository in an S3 bucket, with one object per file. Each backup is a folder that is
+// bucket is a Repository in a bucket, with one object per file. Each backup is a folder that is
 // named after its ID, and its manifest lists its files.
 //
 // A bucket has no locks and no renames. A backup is finished once its manifest exists. Until then a
@@ -35,7 +35,7 @@ type bucket struct {
 	tempDir string // holds each file until it is uploaded
 }
 
-// bucketStore is implemented by objectstore.S3.
+// bucketStore is the part of objectstore.Bucket that backups use.
 type bucketStore interface {
 	objectstore.Store
 	Copy(ctx context.Context, from, to string) error

@@ -5,7 +5,7 @@
 // over the network, up to end offsets that split no transaction; see takeSnapshot. The directories
 // of a stopped broker are read directly.
 //
-// A Repository is a directory or an S3 bucket. Backups are incremental: a sealed segment that the
+// A Repository is a directory or a bucket. Backups are incremental: a sealed segment that the
 // previous backup already holds is hard-linked, or copied within the bucket, instead of being read
 // again. The manifest, which lists every file with its SHA-256, is written last.
 //

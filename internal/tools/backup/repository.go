@@ -67,7 +67,7 @@ type RepositoryOptions struct {
 }
 
 // OpenRepository returns the repository at location, which is a directory, "file:///path" or
-// "s3://bucket/prefix". It does not access the repository.
+// the URL of a bucket. It does not access the repository.
 func OpenRepository(e env.Env, location string, o RepositoryOptions) (Repository, error) {
 	if !strings.Contains(location, "://") {
 		return directory{e.FS, location}, nil
@@ -79,7 +79,7 @@ func OpenRepository(e env.Env, location string, o RepositoryOptions) (Repository
 	if parsed.Bucket == "" {
 		return directory{e.FS, parsed.Path}, nil
 	}
-	store, err := objectstore.OpenS3(e, parsed, o.Options)
+	store, err := objectstore.OpenBucket(e, parsed, o.Options)
 	if err != nil {
 		return nil, err
 	}

@@ -62,6 +62,7 @@ func TestChartRejectsMistakes(t *testing.T) {
 		"apply: {users: [{name: a, password: b}]}":         "{env: NAME}",
 
 		`config: {listener.name.client.plain.sasl.jaas.config: 'M required user_a="b";'}`: "into a Secret",
+		"env: [{name: AZURE_STORAGE_CONNECTION_STRING, value: 'AccountKey=a'}]":           "secretKeyRef",
 
 		"terminationGracePeriodSeconds: 5":             "terminationGracePeriodSeconds",
 		"config: {moldau.http.listener: ':8080'}":      "Services and probes",

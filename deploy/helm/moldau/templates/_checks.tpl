@@ -113,5 +113,6 @@ Explains a change of storage.size, which Kubernetes would refuse without a remed
 {{- else if and $isUserList (regexMatch `:[^,]` $literal) }}true
 {{- else if and $isJAAS (regexMatch `(?i)(password|secret|user_[^=\s]*)\s*=\s*["']?[^"'\s;]` $literal) }}true
 {{- else if regexMatch `://[^/@\s:]*:[^/@\s]+@` $literal }}true
+{{- else if regexMatch `(AccountKey|SharedAccessSignature|[?&]sig)=[^;&\s]` $literal }}true
 {{- end }}
 {{- end }}

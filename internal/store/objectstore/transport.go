@@ -39,12 +39,7 @@ func newTransport(e env.Env, caBundle string, timeout time.Duration) (*http.Tran
 		}
 	}
 	return &http.Transport{
-		Proxy: func(r *http.Request) (*url.URL, error) {
-			if net.ParseIP(r.URL.Hostname()).IsLinkLocalUnicast() { // a credential service
-				return nil, nil
-			}
-			return http.ProxyFromEnvironment(r)
-		},
+		Proxy: selectProxy,
 		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
 			ctx, cancel := env.WithTimeout(ctx, e.Clock, timeout) // a dial outlives its request
 			defer cancel()
@@ -58,6 +53,13 @@ func newTransport(e env.Env, caBundle string, timeout time.Duration) (*http.Tran
 	}, nil
 }
 
+func selectProxy(r *http.Request) (*url.URL, error) {
+	if net.ParseIP(r.URL.Hostname()).IsLinkLocalUnicast() { // a credential service
+		return nil, nil
+	}
+	return http.ProxyFromEnvironment(r)
+}
+
 // stallTransport fails requests that make no progress for some time. A limit on the whole
 // request would not suit both a listing and an upload of gigabytes. The time in which the caller
 // produces the request body or does not read the response does not count.
@@ -65,11 +67,11 @@ type stallTransport struct {
 	next    http.RoundTripper
 	clock   env.Clock
 	timeout time.Duration
-	writes  writeTimeout // the factor for the timeout of a PUT, which doubles whenever one times out
+	writes  writeTimeout // the factor for the timeout of a write, which doubles whenever one times out
 }
 
 func (t *stallTransport) RoundTrip(request *http.Request) (*http.Response, error) {
-	if request.Method != http.MethodPut {
+	if request.Method != http.MethodPut && request.Method != http.MethodPost {
 		return t.send(request, 1 /* factor */)
 	}
 	start := t.clock.Now()
@@ -103,6 +105,7 @@ func (t *stallTransport) send(request *http.Request, factor int) (*http.Response
 		}
 		defer body.detach()
 		request.Body = body
+		request.GetBody = nil // net/http would repeat the request with a body that has no timer
 	}
 	response, err := t.next.RoundTrip(request)
 	if err != nil {
