@@ -67,7 +67,13 @@ func registerS3Flags(cmd *cobra.Command, o *objectstore.Options) {
 	cmd.Flags().StringVar(&o.AddressingStyle, "addressing-style", "",
 		"where S3 requests name the bucket: path, virtual (in the host name) or auto")
 	cmd.Flags().DurationVar(&o.Timeout, "s3-timeout", 0,
-		"time after which an S3 request without progress fails (default 20s)")
+		"time after which a request to the bucket without progress fails (default 20s)")
+}
+
+// registerEncryptionFlags adds the flags of a command that writes to S3.
+func registerEncryptionFlags(cmd *cobra.Command, encryption, kmsKey *string) {
+	cmd.Flags().StringVar(encryption, "encryption", "", "server-side encryption in S3: AES256, aws:kms or aws:kms:dsse")
+	cmd.Flags().StringVar(kmsKey, "kms-key-id", "", "ID, ARN or alias of the KMS key that encrypts the objects in S3")
 }
 
 // createdBackup is the output of `backup create`.
@@ -96,8 +102,9 @@ func newBackupCreate(c *cli) *cobra.Command {
 		Use:   "create REPO",
 		Short: "Back up a running cluster or a stopped broker",
 		Long: `Back up a running cluster of one or more brokers into REPO, which is a directory on this
-machine or s3://BUCKET/PREFIX. A bucket uses the standard AWS credentials, and needs
-space for one segment in $TMPDIR.
+machine, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or
+abfss://CONTAINER@ACCOUNT.dfs.core.windows.net/PREFIX. A bucket uses the default
+credentials of its cloud, and needs space for one segment in $TMPDIR.
 
 Each partition is copied once, from its leader, up to end offsets that split no
 transaction. Sealed segments that are in the previous backup are not copied again.
@@ -118,10 +125,7 @@ larger cluster, the command lists the partitions that it lacks or had out of syn
 	cmd.Flags().Float64Var(&limit, "limit", 0, "maximum copy rate in MiB/s; 0 for no limit")
 	acceptRateUnits(cmd.Flags().Lookup("limit"))
 	var options backup.RepositoryOptions
-	cmd.Flags().StringVar(&options.Encryption, "encryption", "",
-		"server-side encryption: AES256, aws:kms or aws:kms:dsse")
-	cmd.Flags().StringVar(&options.KMSKey, "kms-key-id", "",
-		"ID, ARN or alias of the KMS key that encrypts the objects")
+	registerEncryptionFlags(cmd, &options.Encryption, &options.KMSKey)
 	cmd.Flags().StringVar(&options.StorageClass, "storage-class", "",
 		"storage class of the objects, such as STANDARD_IA")
 	return withRepositoryOptions(cmd, &options, func(cmd *cobra.Command, repo backup.Repository, args []string) error {

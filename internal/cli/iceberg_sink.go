@@ -36,8 +36,8 @@ Values with a schema get their columns from the registry. Other values go to the
 and --column extracts fields of JSON. A record that does not fit stops its table, while the others
 continue. Further copies with the same NAME stand by.
 
-This command runs the program ` + icebergProgram + `. It takes the settings for S3 from the standard
-variables, such as AWS_ACCESS_KEY_ID and AWS_ENDPOINT_URL.`,
+This command runs the program ` + icebergProgram + `. A bucket uses the default credentials and the
+standard variables of its cloud, such as AWS_ENDPOINT_URL.`,
 		Example: `  moldau iceberg sink lake --topics orders --warehouse ./lake --column 'orders.total=decimal(12,2)'
   moldau iceberg sink shop --topics shop.public.customers=customers --warehouse s3://acme/lake --upsert
   moldau iceberg sink web --topics clicks --catalog https://catalog.example.com --catalog-config rest.properties`,
@@ -54,7 +54,7 @@ variables, such as AWS_ACCESS_KEY_ID and AWS_ENDPOINT_URL.`,
 				return err
 			}
 			f.Schemas = func(ctx context.Context) recordjson.Schemas { return c.schemas(ctx) }
-			runner.Location = cmp.Or(redact.URL(f.Catalog), f.Warehouse)
+			runner.Location = redact.URL(cmp.Or(f.Catalog, f.Warehouse))
 			runner.MetricsAddress = f.metricsAddress
 			return sink(cmd.Context(), runner, f.IcebergOptions)
 		},
@@ -63,9 +63,10 @@ variables, such as AWS_ACCESS_KEY_ID and AWS_ENDPOINT_URL.`,
 	flags.SortFlags = false
 	flags.StringSliceVar(&f.topics, "topics", nil, "topics to write, each as TOPIC, TOPIC=TABLE or a pattern with *")
 	flags.StringVar(&f.Warehouse, "warehouse", "",
-		"directory or s3://BUCKET/PREFIX for the tables; with --catalog, the name of its warehouse")
+		"directory or s3://, gs:// or abfss:// URL for the tables; with --catalog, the name of its warehouse")
 	flags.StringVar(&f.Catalog, "catalog", "", "URL of a REST catalog, in which NAME is the default namespace")
 	flags.StringVar(&f.catalogConfig, "catalog-config", "", "properties file for the catalog, such as token=SECRET")
+	registerEncryptionFlags(cmd, &f.Encryption, &f.KMSKey)
 	flags.StringArrayVar(&f.Declarations, "column", nil, "declare a column as TOPIC.FIELD=TYPE (repeatable)")
 	flags.BoolVar(&f.ReplaceColumns, "replace-columns", false,
 		"rename a column that conflicts with --column to FIELD_old, and add the declared one")

@@ -148,12 +148,12 @@ type bucketFlags struct {
 	objectstore.Options
 }
 
-const bucketHelp = `This command reads the bucket itself, with credentials from the standard AWS sources of
+const bucketHelp = `This command reads the bucket itself, with the default credentials of its cloud on
 this machine. It asks a broker for the location, unless --url is set.`
 
 func (f *bucketFlags) register(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.URL, "url", "",
-		"s3://BUCKET/PREFIX or file:///PATH (default: the brokers' moldau.remote.storage.url)")
+		"s3://, gs://, abfss:// or file:// URL (default: the brokers' moldau.remote.storage.url)")
 	cmd.Flags().StringVar(&f.Endpoint, "endpoint", "",
 		"URL of the S3 service, if it is not the one that the brokers use")
 	cmd.Flags().StringVar(&f.Region, "region", "",

@@ -115,9 +115,10 @@ func (s *sink) work(ctx context.Context) error {
 
 func (s *sink) openWarehouse(ctx context.Context) (warehouse.Warehouse, error) {
 	if s.Catalog != "" {
-		return warehouse.OpenREST(ctx, s.Catalog, s.Warehouse, s.CatalogProperties)
+		return warehouse.OpenREST(ctx, s.Catalog, s.Warehouse, s.CatalogProperties,
+			warehouse.WithEncryption(s.Encryption, s.KMSKey))
 	}
-	return warehouse.OpenDirectory(ctx, s.Warehouse)
+	return warehouse.OpenDirectory(ctx, s.Warehouse, warehouse.WithEncryption(s.Encryption, s.KMSKey))
 }
 
 // run starts a new session after each error.

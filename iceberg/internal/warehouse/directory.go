@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/moldau/moldau/internal/kit/redact"
+
 	"github.com/apache/iceberg-go/catalog"
 	icebergio "github.com/apache/iceberg-go/io"
 	"github.com/apache/iceberg-go/table"
@@ -28,15 +30,17 @@ type directory struct{ files *fileIO }
 
 var metadataName = regexp.MustCompile(`/metadata/v(\d{1,18})(\.gz)?\.metadata\.json$`)
 
-// OpenDirectory returns the warehouse at a path or an s3:// URL, after testing that it can commit there.
-func OpenDirectory(ctx context.Context, location string) (Warehouse, error) {
+var bucketScheme = regexp.MustCompile(`^(s3a?|gs|abfss?):`)
+
+// OpenDirectory returns the warehouse at a path or in a bucket, after testing that it can commit there.
+func OpenDirectory(ctx context.Context, location string, options ...Option) (Warehouse, error) {
 	root, err := normalizeRoot(location)
 	if err != nil {
 		return nil, err
 	}
-	files, err := openFiles(root, objectstore.Options{})
+	files, err := openFiles(root, applyOptions(objectstore.Options{}, options))
 	if err != nil {
-		return nil, connector.Stopf("correct --warehouse or the AWS variables", "%v", err)
+		return nil, err
 	}
 	d := &directory{files}
 	if err := d.probe(ctx); err != nil {
@@ -51,8 +55,9 @@ func normalizeRoot(location string) (string, error) {
 	}
 	root := strings.TrimRight(strings.TrimPrefix(location, "file://"), "/")
 	if !strings.Contains(root, "://") {
-		if strings.HasPrefix(root, "s3:") {
-			return "", connector.Stopf("write s3://BUCKET/PREFIX", "the warehouse %q is no valid URL", root)
+		if scheme := bucketScheme.FindString(root); scheme != "" {
+			return "", connector.Stopf("begin it with "+scheme+"//",
+				"the warehouse %q is no valid URL", redact.URL(root))
 		}
 		absolute, err := filepath.Abs(root)
 		if err != nil {
@@ -65,7 +70,7 @@ func normalizeRoot(location string) (string, error) {
 	// iceberg-go would escape such a path in the metadata, where readers take it literally.
 	if u := (url.URL{Path: root}); u.EscapedPath() != root {
 		return "", connector.Stopf("use a path with only ASCII letters, digits and ._-, which may be a symbolic link",
-			"the warehouse %q has characters that a URL must escape", root)
+			"the warehouse %q has characters that a URL must escape", redact.URL(root))
 	}
 	return root, nil
 }

@@ -10,6 +10,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moldau/moldau/internal/client/connector"
+	"github.com/moldau/moldau/internal/kit/redact"
+
 	icebergio "github.com/apache/iceberg-go/io"
 
 	"github.com/moldau/moldau/internal/kit/env"
@@ -30,9 +33,13 @@ type fileIO struct {
 }
 
 func openFiles(root string, options objectstore.Options) (*fileIO, error) {
+	if !isBucket(root) && (options.Encryption != "" || options.KMSKey != "") {
+		return nil, connector.Stopf("omit --encryption and --kms-key-id, which are for s3://",
+			"the files in %s cannot be encrypted", redact.URL(root))
+	}
 	store, err := objectstore.Open(env.Real(), storeURL(root), options)
 	if err != nil {
-		return nil, err
+		return nil, connector.Stopf("correct --warehouse or the settings for its storage", "%v", err)
 	}
 	return &fileIO{root: strings.TrimRight(root, "/"), store: store.(objectstore.Creator)}, nil
 }
@@ -42,6 +49,9 @@ func storeURL(location string) string {
 	if rest, ok := strings.CutPrefix(location, "s3a://"); ok {
 		return "s3://" + rest
 	}
+	if rest, ok := strings.CutPrefix(location, "abfs://"); ok {
+		return "abfss://" + rest
+	}
 	location = strings.TrimPrefix(location, "file:")
 	if strings.Contains(location, "://") {
 		return location
@@ -49,7 +59,7 @@ func storeURL(location string) string {
 	return "file:///" + strings.TrimLeft(location, "/")
 }
 
-func isS3(location string) bool { return strings.HasPrefix(storeURL(location), "s3://") }
+func isBucket(location string) bool { return bucketScheme.MatchString(location) }
 
 func (f *fileIO) location(key string) string { return f.root + "/" + key }
 

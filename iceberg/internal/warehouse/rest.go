@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"net/url"
-	"sync"
+	"strings"
 	"time"
 
 	"github.com/apache/iceberg-go"
@@ -15,7 +15,6 @@ import (
 	"github.com/apache/iceberg-go/catalog/rest"
 	icebergio "github.com/apache/iceberg-go/io"
 	"github.com/apache/iceberg-go/table"
-	lru "github.com/hashicorp/golang-lru/v2"
 
 	"github.com/moldau/moldau/internal/client/connector"
 	"github.com/moldau/moldau/internal/store/objectstore"
@@ -23,15 +22,24 @@ import (
 
 const catalogTimeout = time.Minute
 
-type restCatalog struct{ client *rest.Catalog }
+type restCatalog struct {
+	client  *rest.Catalog
+	options []Option
+	isGlue  bool
+}
 
 // OpenREST connects to a REST catalog. name selects one of its warehouses, and may be empty.
-func OpenREST(ctx context.Context, address, name string, properties map[string]string) (Warehouse, error) {
+func OpenREST(
+	ctx context.Context, address, name string, properties map[string]string, options ...Option,
+) (Warehouse, error) {
 	u, err := url.Parse(address)
 	if err != nil || (u.Scheme != "http" && u.Scheme != "https") {
 		return nil, connector.Stopf("use one like https://catalog.example.com", "--catalog is no HTTP URL")
 	}
-	registerS3()
+	if _, _, err := parseEncryption(properties); err != nil {
+		return nil, err
+	}
+	registerBuckets()
 	all := iceberg.Properties{}
 	maps.Copy(all, properties)
 	all["type"] = "rest"
@@ -46,7 +54,8 @@ func OpenREST(ctx context.Context, address, name string, properties map[string]s
 	if err != nil {
 		return nil, fmt.Errorf("connect to the catalog: %w", err)
 	}
-	return restCatalog{client.(*rest.Catalog)}, nil
+	isGlue := properties["rest.signing-name"] == "glue"
+	return restCatalog{client: client.(*rest.Catalog), options: options, isGlue: isGlue}, nil
 }
 
 func (c restCatalog) Close() error { return c.client.Close() }
@@ -57,15 +66,35 @@ func (c restCatalog) Create(ctx context.Context, name string, d Definition) erro
 	id := catalog.ToIdentifier(name)
 	// This fails if the namespace exists, and a user who may create tables may not be allowed to try.
 	namespaceErr := c.client.CreateNamespace(ctx, catalog.NamespaceFromIdent(id), iceberg.Properties{})
-	_, err := c.client.CreateTable(ctx, id, d.Schema,
-		catalog.WithPartitionSpec(d.Spec), catalog.WithProperties(d.Properties))
+	location, err := c.chooseLocation(ctx, id)
+	if err == nil {
+		_, err = c.client.CreateTable(ctx, id, d.Schema,
+			catalog.WithLocation(location), catalog.WithPartitionSpec(d.Spec), catalog.WithProperties(d.Properties))
+	}
 	switch {
+	case c.isGlue && location == "" && errors.Is(err, rest.ErrBadRequest):
+		return connector.Stopf("give the Glue database a location in S3",
+			"the database of the table %s has no location, and Glue refuses the table: %v", name, err)
 	case errors.Is(err, catalog.ErrTableAlreadyExists):
 		return ErrConflict
 	case errors.Is(err, catalog.ErrNoSuchNamespace):
 		return cmp.Or(namespaceErr, err)
 	}
 	return err
+}
+
+// chooseLocation returns the folder of a new table, or nothing if the catalog chooses it. Only Glue
+// leaves that to its client, except for the databases of S3 Tables, which have no location.
+func (c restCatalog) chooseLocation(ctx context.Context, id table.Identifier) (string, error) {
+	if !c.isGlue {
+		return "", nil
+	}
+	namespace, err := c.client.LoadNamespaceProperties(ctx, catalog.NamespaceFromIdent(id))
+	parent := cmp.Or(namespace["location"], namespace["locationUri"])
+	if err != nil || parent == "" {
+		return "", err
+	}
+	return strings.TrimRight(parent, "/") + "/" + id[len(id)-1], nil
 }
 
 func (c restCatalog) Load(ctx context.Context, name string) (*table.Table, error) {
@@ -83,9 +112,15 @@ func (c restCatalog) LoadTable(ctx context.Context, id table.Identifier) (*table
 	if err != nil {
 		return nil, err
 	}
-	files := t.FS // it renews the credentials that the catalog has vended
-	if !isS3(t.Location()) {
-		files = func(context.Context) (icebergio.IO, error) { return openFiles(t.Location(), objectstore.Options{}) }
+	files := func(ctx context.Context) (icebergio.IO, error) {
+		if !isBucket(t.Location()) {
+			return openFiles(t.Location(), applyOptions(objectstore.Options{}, c.options))
+		}
+		// This renews the credentials that the catalog has vended.
+		return t.FS(context.WithValue(ctx, optionsKey{}, c.options))
+	}
+	if _, err := files(ctx); err != nil { // wrong settings stop the table before it has records
+		return nil, err
 	}
 	return table.New(id, t.Metadata(), t.MetadataLocation(), files, c), nil
 }
@@ -101,41 +136,4 @@ func (c restCatalog) CommitTable(
 		err = fmt.Errorf("%w: %v", ErrConflict, err)
 	}
 	return metadata, location, err
-}
-
-// registerS3 makes iceberg-go open buckets with package objectstore. Its global registry is the only
-// way to get the settings and credentials that a catalog sends with a table.
-var registerS3 = sync.OnceFunc(func() {
-	type bucket struct {
-		root    string
-		options objectstore.Options
-	}
-	const clientsMax = 64
-	closeIdle := func(_ bucket, files *fileIO) { files.store.Close() }
-	clients, _ := lru.NewWithEvict(clientsMax, closeIdle) // the size is valid
-	open := func(_ context.Context, u *url.URL, properties map[string]string) (icebergio.IO, error) {
-		b := bucket{u.Scheme + "://" + u.Host, s3Options(properties)}
-		if files, ok := clients.Get(b); ok {
-			return files, nil
-		}
-		files, err := openFiles(b.root, b.options)
-		if err == nil {
-			clients.Add(b, files)
-		}
-		return files, err
-	}
-	icebergio.Register("s3", open)
-	icebergio.Register("s3a", open)
-})
-
-func s3Options(properties map[string]string) objectstore.Options {
-	return objectstore.Options{
-		Endpoint: properties[icebergio.S3EndpointURL],
-		Region:   cmp.Or(properties[icebergio.S3Region], properties[icebergio.S3ClientRegion]),
-		Credentials: objectstore.Credentials{
-			AccessKey:    properties[icebergio.S3AccessKeyID],
-			SecretKey:    properties[icebergio.S3SecretAccessKey],
-			SessionToken: properties[icebergio.S3SessionToken],
-		},
-	}
 }

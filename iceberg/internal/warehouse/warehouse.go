@@ -1,6 +1,6 @@
 // Package warehouse loads, creates and commits Iceberg tables, in a directory, a bucket or a REST catalog.
 //
-// All files go through package objectstore, which syncs them and has the broker's handling of S3.
+// All files go through package objectstore, which syncs them and has the broker's handling of buckets.
 // A failed commit never has the error table.ErrCommitFailed, after which iceberg-go would retry it or
 // delete its files: a request that was repeated on its way conflicts with its own first attempt.
 package warehouse

@@ -10,11 +10,13 @@ import (
 // IcebergOptions are the settings that the command line passes to the sink in the module iceberg.
 type IcebergOptions struct {
 	IcebergTopics
-	// Warehouse is a directory or an s3:// URL. With a catalog, it is the catalog's name for one.
+	// Warehouse is a directory or a bucket's URL. With a catalog, it is the catalog's name for one.
 	Warehouse string
 	// Catalog is the URL of a REST catalog, or empty. CatalogProperties have Iceberg's usual names.
 	Catalog           string
 	CatalogProperties map[string]string
+	// Encryption and KMSKey select the server-side encryption of S3.
+	Encryption, KMSKey string
 	// Schemas returns the schema registry, once for each start of a table.
 	Schemas func(context.Context) recordjson.Schemas
 
