@@ -10,7 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/minio/minio-go/v7"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/store/objectstore"
+	"github.com/moldau/moldau/internal/store/objectstore/storetest"
+
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/test/support/peers"
@@ -20,17 +23,32 @@ import (
 // TestBucket creates two backups in a real S3 server, deletes the first and restores the second.
 func TestBucket(t *testing.T) {
 	subject.SkipIfExternal(t)
-	peers.ForEachS3(t, testBucket)
+	peers.ForEachS3(t, func(t *testing.T, server *peers.S3) {
+		server.Setenv(t)
+		run := testBucket(t, server.URL("backups"), server.Endpoint)
+		t.Setenv("AWS_SECRET_ACCESS_KEY", "mistyped")
+		if out := run(1, "create"); !strings.Contains(out, "invalid credentials") {
+			t.Errorf("a wrong secret key is reported as:\n%s", out)
+		}
+	})
 }
 
-func testBucket(t *testing.T, server *peers.S3) {
-	server.Setenv(t)
+func TestBucketInClouds(t *testing.T) {
+	subject.SkipIfExternal(t)
+	peers.ForEachCloud(t, func(t *testing.T, cloud peers.Cloud) {
+		cloud.Setenv(t)
+		testBucket(t, cloud.URL("backups"), "" /* endpoint */)
+	})
+}
+
+// testBucket returns the function with which it has run the commands.
+func testBucket(t *testing.T, url, endpoint string) func(wantCode int, command string, args ...string) string {
 	b := subject.Start(t, t.TempDir())
 	topic := subject.CreateTopic(t, b.Address, 1, "segment.bytes=1048576")
 	run := func(wantCode int, command string, args ...string) string {
 		t.Helper()
 		stdout, stderr, code := subject.RunCommand(t, append([]string{
-			"backup", command, server.URL("backups"), "--endpoint", server.Endpoint,
+			"backup", command, url, "--endpoint", endpoint,
 		}, args...)...)
 		if code != wantCode {
 			t.Fatalf("backup %s exited with %d:\n%s%s", command, code, stdout, stderr)
@@ -54,13 +72,14 @@ func testBucket(t *testing.T, server *peers.S3) {
 		t.Errorf("the second backup is not incremental: %+v", backups)
 	}
 
-	client := server.Client(t)
-	for object := range client.ListObjectsIter(t.Context(), server.Bucket, minio.ListObjectsOptions{
-		Prefix:    "backups/" + first.ID + "/",
-		Recursive: true,
-	}) {
-		if err := client.RemoveObject(t.Context(), server.Bucket, object.Key, minio.RemoveObjectOptions{}); err != nil {
-			t.Fatal(object.Err, err)
+	store, err := objectstore.Open(env.Real(), url, objectstore.Options{Endpoint: endpoint})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer store.Close()
+	for key := range storetest.List(t, store, first.ID+"/") {
+		if err := store.Delete(t.Context(), key); err != nil {
+			t.Fatal(err)
 		}
 	}
 	if out := run(0, "list"); strings.Count(out, "\n") != 2 || !strings.Contains(out, second.ID) {
@@ -71,19 +90,16 @@ func testBucket(t *testing.T, server *peers.S3) {
 	run(0, "restore", "--to", restored)
 	checkNumbered(t, subject.Start(t, restored).Address, topic, len(backups)*recordsPerBackup)
 
-	key := fmt.Sprintf("backups/%s/%s-0/%020d.log", second.ID, topic, 0)
-	if err := client.RemoveObject(t.Context(), server.Bucket, key, minio.RemoveObjectOptions{}); err != nil {
+	key := fmt.Sprintf("%s/%s-0/%020d.log", second.ID, topic, 0)
+	if err := store.Delete(t.Context(), key); err != nil {
 		t.Fatal(err)
 	}
 	for _, out := range []string{run(1, "verify"), run(1, "restore", "--to", restored+"2")} {
-		if !strings.Contains(out, server.URL(key)+": file is missing") {
+		if !strings.Contains(out, url+"/"+key+": file is missing") {
 			t.Errorf("the missing object is not reported:\n%s", out)
 		}
 	}
-	t.Setenv("AWS_SECRET_ACCESS_KEY", "mistyped")
-	if out := run(1, "create", "-b", b.Address); !strings.Contains(out, "invalid credentials") {
-		t.Errorf("a wrong secret key is reported as:\n%s", out)
-	}
+	return run
 }
 
 // numberedValue returns a value of 100 kB for an offset.

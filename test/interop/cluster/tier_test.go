@@ -29,14 +29,25 @@ func TestTieredStorage(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts an S3 server and several brokers")
 	}
-	peers.ForEachS3(t, testTieredStorage)
+	peers.ForEachS3(t, func(t *testing.T, server *peers.S3) {
+		server.Setenv(t)
+		proxy := peers.StartHTTPProxy(t, server.Endpoint)
+		testTieredStorage(t, proxy, server.URL("cluster"), proxy.URL)
+	})
 }
 
-func testTieredStorage(t *testing.T, server *peers.S3) {
-	server.Setenv(t)
-	proxy := peers.StartHTTPProxy(t, server.Endpoint)
+func TestTieredStorageInClouds(t *testing.T) {
+	peers.ForEachCloud(t, func(t *testing.T, cloud peers.Cloud) {
+		proxy := peers.StartHTTPProxy(t, cloud.Endpoint)
+		cloud.Endpoint = proxy.URL
+		cloud.Setenv(t)
+		testTieredStorage(t, proxy, cloud.URL("cluster"), "" /* endpoint */)
+	})
+}
+
+func testTieredStorage(t *testing.T, proxy *peers.HTTPProxy, url, endpoint string) {
 	configs := append([]string{
-		"moldau.remote.storage.url=" + server.URL("cluster"), "moldau.remote.storage.endpoint=" + proxy.URL,
+		"moldau.remote.storage.url=" + url, "moldau.remote.storage.endpoint=" + endpoint,
 		"min.insync.replicas=2", "default.replication.factor=3",
 	}, tierConfigs...)
 	c := startCluster(t, append(configs, "log.retention.ms=-1", "log.roll.ms=200")...)
@@ -77,7 +88,7 @@ func testTieredStorage(t *testing.T, server *peers.S3) {
 
 	c.expect(c.moldau("topic delete load"), "exit 0")
 	c.await("checked 0 segments .* of 0 partitions", func() string {
-		return c.moldau("tier verify --offline --url " + server.URL("cluster") + " --endpoint " + server.Endpoint)
+		return c.moldau("tier verify --offline --url " + url + " --endpoint=" + endpoint)
 	})
 }
 

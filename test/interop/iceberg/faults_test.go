@@ -52,19 +52,11 @@ func TestExactlyOnceInARESTCatalog(t *testing.T) {
 func TestCatalogVendsCredentialsForS3(t *testing.T) {
 	l := newLake(t)
 	server := peers.StartMinIO(t)
-	grant := fmt.Sprintf(`,"storage-credentials":[{"prefix":"s3://","config":{"s3.endpoint":%q,
-		"s3.region":"us-east-1","s3.access-key-id":%q,"s3.secret-access-key":%q}}]}`,
-		server.Endpoint, server.AccessKey, server.SecretKey)
-	l.target = "--catalog " + startProxy(t, peers.StartIcebergCatalog(t, server.URL("lake")), func(r *http.Response) error {
-		body, err := io.ReadAll(r.Body)
-		var table struct{ Metadata json.RawMessage }
-		if json.Unmarshal(body, &table) == nil && table.Metadata != nil {
-			err = os.WriteFile(l.root+"/latest.metadata.json", table.Metadata, 0o644)
-			body = append(bytes.TrimSuffix(body, []byte("}")), grant...)
-		}
-		r.Body = io.NopCloser(bytes.NewReader(body))
-		r.Header.Del("Content-Length")
-		return err
+	l.useVendingCatalog(server.URL("lake"), map[string]string{
+		"s3.endpoint":          server.Endpoint,
+		"s3.region":            "us-east-1",
+		"s3.access-key-id":     server.AccessKey,
+		"s3.secret-access-key": server.SecretKey,
 	})
 	l.run("topic create page-views")
 	for i := range 4 {
@@ -93,6 +85,25 @@ func (l *lake) useS3(modify func(*http.Response) error) {
 	l.env = append(server.Env(), "AWS_ENDPOINT_URL="+startProxy(l.t, server.Endpoint, modify))
 }
 
+// useVendingCatalog starts a catalog that sends config with each table. It copies the metadata that it
+// has sent last to latest.metadata.json.
+func (l *lake) useVendingCatalog(warehouse string, config map[string]string) {
+	encoded, err := json.Marshal(config)
+	must(l.t, err)
+	grant := fmt.Sprintf(`,"storage-credentials":[{"prefix":%q,"config":%s}]}`, warehouse, encoded)
+	l.target = "--catalog " + startProxy(l.t, peers.StartIcebergCatalog(l.t, warehouse), func(r *http.Response) error {
+		body, err := io.ReadAll(r.Body)
+		var table struct{ Metadata json.RawMessage }
+		if json.Unmarshal(body, &table) == nil && table.Metadata != nil {
+			err = os.WriteFile(l.root+"/latest.metadata.json", table.Metadata, 0o644)
+			body = append(bytes.TrimSuffix(body, []byte("}")), grant...)
+		}
+		r.Body = io.NopCloser(bytes.NewReader(body))
+		r.Header.Del("Content-Length")
+		return err
+	})
+}
+
 func startProxy(t *testing.T, target string, modify func(*http.Response) error) string {
 	u, err := url.Parse(target)
 	must(t, err)
@@ -114,7 +125,7 @@ func loseResponses(t *testing.T, isCommit func(*http.Request) bool) func(*http.R
 		}
 	})
 	return func(r *http.Response) error {
-		if r.StatusCode == http.StatusOK && isCommit(r.Request) && commits.Add(1)%period == 0 {
+		if r.StatusCode < http.StatusMultipleChoices && isCommit(r.Request) && commits.Add(1)%period == 0 {
 			return errors.New("lost")
 		}
 		return nil

@@ -1,4 +1,4 @@
-// Package s3 tests the object store against real S3 servers.
+// Package s3 tests the object store against real S3 servers, and emulators of the other clouds.
 package s3
 
 import (
@@ -25,7 +25,7 @@ func TestObjectStore(t *testing.T) {
 		t.Run("Configuration", func(t *testing.T) { testConfiguration(t, server) })
 		t.Run("Outage", func(t *testing.T) { testOutage(t, server) })
 		t.Run("ChangedContent", func(t *testing.T) { testChangedContent(t, server) })
-		t.Run("Pages", func(t *testing.T) { testPages(t, server) })
+		t.Run("Pages", func(t *testing.T) { testPages(t, open(t, server.URL("pages"), server.Endpoint)) })
 	})
 }
 
@@ -124,12 +124,11 @@ func testChangedContent(t *testing.T, server *peers.S3) {
 }
 
 // A listing of more than 1000 objects is complete, also while they are being deleted.
-func testPages(t *testing.T, server *peers.S3) {
+func testPages(t *testing.T, s objectstore.Store) {
 	if !long.IsOn() {
 		t.Skip("run `make test-long` to list several pages")
 	}
 	const folders, objectsPerFolder = 8, 300
-	s := open(t, server.URL("pages"), server.Endpoint)
 	var group sync.WaitGroup
 	for folder := range folders {
 		group.Go(func() {

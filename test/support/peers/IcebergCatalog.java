@@ -12,7 +12,7 @@ import org.eclipse.jetty.server.Server;
 /** Serves Iceberg's REST protocol. Arguments: PORT DIRECTORY. */
 public class IcebergCatalog {
   public static void main(String[] args) throws Exception {
-    var type = args[1].startsWith("s3://") ? InMemoryCatalog.class : HadoopCatalog.class;
+    var type = args[1].matches("(s3|gs|abfss)://.*") ? InMemoryCatalog.class : HadoopCatalog.class;
     var tables = CatalogUtil.loadCatalog(type.getName(), "test", Map.of("warehouse", args[1]), new Configuration());
     var handler = new ServletContextHandler();
     handler.addServlet(new RESTCatalogServlet(new RESTCatalogAdapter(tables)), "/*");

@@ -15,7 +15,7 @@ const icebergVersion = "1.12.0"
 var icebergCatalogSource []byte
 
 // StartIcebergCatalog runs the REST catalog of Iceberg's Java library until the test ends, and returns
-// its URL. It keeps its tables in dir/NAMESPACE/TABLE. If dir is in S3, their metadata is in memory.
+// its URL. It keeps its tables in dir/NAMESPACE/TABLE. If dir is in a bucket, their metadata is in memory.
 func StartIcebergCatalog(t Owner, dir string) string {
 	t.Helper()
 	jars := mavenJars(t, "iceberg-catalog-"+icebergVersion,

@@ -9,9 +9,11 @@ import functools
 import importlib.resources
 import json
 import os
+import re
 import sys
 
 import duckdb
+from pyiceberg.io.pyarrow import PyArrowFileIO
 
 db = duckdb.connect(config={"autoinstall_known_extensions": False})
 db.sql("SET TimeZone = 'UTC'")
@@ -34,9 +36,17 @@ def spark(warehouse):
     }).getOrCreate()
 
 
+class CloudFileIO(PyArrowFileIO):
+    """Its parent takes all of CONTAINER@HOST for the name of an Azure container."""
+
+    def new_input(self, location):
+        return super().new_input(re.sub("@[^/]*", "", location, count=1))
+
+
 def load(table):
     from pyiceberg.table import StaticTable
-    return StaticTable.from_metadata(table, {"s3.endpoint": os.environ.get("AWS_ENDPOINT_URL"), "s3.region": "us-east-1"})
+    properties = {"s3.endpoint": os.environ.get("AWS_ENDPOINT_URL"), "s3.region": "us-east-1"}
+    return StaticTable.from_metadata(table, properties | json.loads(os.environ.get("ICEBERG_PROPERTIES", "{}")))
 
 
 def read(engine, table):
