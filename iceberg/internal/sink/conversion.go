@@ -11,7 +11,7 @@ import (
 )
 
 // convertColumn rewrites the table with another type for a field. Iceberg cannot change that type, so a
-// new column takes the name and the place of the old one, in the same commit as the new files. If a
+// new column takes the name of the old one, in the same commit as the new files. If a
 // value does not fit, the error wraps change.
 func (s *session) convertColumn(ctx context.Context, change rows.TypeChange) error {
 	if err := s.budget.rewrites.Acquire(ctx, 1); err != nil {
@@ -19,8 +19,11 @@ func (s *session) convertColumn(ctx context.Context, change rows.TypeChange) err
 	}
 	defer s.budget.rewrites.Release(1)
 	s.log.Info("rewriting the table with a new type", "column", change.Declaration())
+	name, newType := change.NewColumn(s.table.Schema())
+	fields := s.table.Schema().Fields()
+	place := slices.IndexFunc(fields, func(f iceberg.NestedField) bool { return f.Name == name })
 	err := s.transact(ctx, func(tx *table.Transaction) error {
-		if err := replaceColumn(tx, s.table.Schema(), change); err != nil {
+		if err := replaceColumn(tx, fields[place], newType); err != nil {
 			return err
 		}
 		tasks, err := planWholeFiles(ctx, s.table)
@@ -43,27 +46,23 @@ func (s *session) convertColumn(ctx context.Context, change rows.TypeChange) err
 		}
 		return tx.ReplaceFiles(ctx, before, after, table.CollectSafePositionDeletes(tasks), s.stored.properties())
 	})
-	if err == nil {
+	if err != nil || place+1 == len(fields) {
 		s.converter.SetSchema(s.table.Schema())
+		return err
 	}
-	return err
+	// iceberg-go 0.7.0 can neither move a name that it deletes, nor update a schema twice in one commit.
+	next := []string{fields[place+1].Name}
+	return s.updateSchema(ctx, func(u *table.UpdateSchema) { u.MoveBefore([]string{name}, next) })
 }
 
-func replaceColumn(tx *table.Transaction, schema *iceberg.Schema, change rows.TypeChange) error {
+func replaceColumn(tx *table.Transaction, old iceberg.NestedField, newType iceberg.Type) error {
 	// The mapping would have the name twice, which Spark refuses. The library makes a new one.
 	if err := tx.RemoveProperties([]string{table.DefaultNameMappingKey}); err != nil {
 		return err
 	}
-	name, newType := change.NewColumn(schema)
-	path := []string{name}
 	update := tx.UpdateSchema(true /* caseSensitive */, false /* allowIncompatibleChanges */)
-	fields := schema.Fields()
-	i := slices.IndexFunc(fields, func(f iceberg.NestedField) bool { return f.Name == name })
-	update.DeleteColumn(path).AddColumn(path, newType, fields[i].Doc, false /* required */, nil /* default */)
-	for _, later := range slices.Backward(fields[i+1:]) { // the library does not move a name that it also deletes
-		update.MoveAfter([]string{later.Name}, path)
-	}
-	return update.Commit()
+	path := []string{old.Name}
+	return update.DeleteColumn(path).AddColumn(path, newType, old.Doc, false /* required */, nil /* default */).Commit()
 }
 
 func convertFile(

@@ -1,6 +1,7 @@
 package warehouse
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -11,14 +12,14 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
-
-	"github.com/moldau/moldau/internal/kit/redact"
+	"sync"
 
 	"github.com/apache/iceberg-go/catalog"
 	icebergio "github.com/apache/iceberg-go/io"
 	"github.com/apache/iceberg-go/table"
 
 	"github.com/moldau/moldau/internal/client/connector"
+	"github.com/moldau/moldau/internal/kit/redact"
 	"github.com/moldau/moldau/internal/store/objectstore"
 )
 
@@ -26,7 +27,17 @@ import (
 // TABLE/metadata/vN.metadata.json if it is absent. Readers find N in version-hint.text.
 //
 // The hadoop catalog of iceberg-go is not atomic on S3.
-type directory struct{ files *fileIO }
+type directory struct {
+	files *fileIO
+	// written has the last writtenMetadata of each table, by name. Parsing it again would take a third
+	// of the time of a small commit.
+	written sync.Map
+}
+
+type writtenMetadata struct {
+	encoded []byte
+	parsed  table.Metadata
+}
 
 var metadataName = regexp.MustCompile(`/metadata/v(\d{1,18})(\.gz)?\.metadata\.json$`)
 
@@ -42,7 +53,7 @@ func OpenDirectory(ctx context.Context, location string, options ...Option) (War
 	if err != nil {
 		return nil, err
 	}
-	d := &directory{files}
+	d := &directory{files: files}
 	if err := d.probe(ctx); err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
@@ -143,6 +154,9 @@ func (d *directory) loadLatest(ctx context.Context, name string) (_ *table.Table
 		return nil, 0, err
 	}
 	files := func(context.Context) (icebergio.IO, error) { return d.files, nil }
+	if m := d.recall(name, key); m != nil {
+		return table.New(table.Identifier{name}, m, d.files.location(key), files, d), version, nil
+	}
 	t, err := table.NewFromLocation(ctx, table.Identifier{name}, d.files.location(key), files, d)
 	if err != nil {
 		return nil, 0, err
@@ -152,6 +166,18 @@ func (d *directory) loadLatest(ctx context.Context, name string) (_ *table.Table
 			"the table in %s refers to its files as %s", d.files.location(name), t.Location())
 	}
 	return t, version, nil
+}
+
+// recall returns the metadata that this process has written last, if the file has that. Otherwise it
+// returns nil.
+func (d *directory) recall(name, key string) table.Metadata {
+	if last, ok := d.written.Load(name); ok {
+		written := last.(writtenMetadata)
+		if found, err := d.files.ReadFile(d.files.location(key)); err == nil && bytes.Equal(found, written.encoded) {
+			return written.parsed
+		}
+	}
+	return nil
 }
 
 func (d *directory) findLatest(ctx context.Context, name string) (latest int, key string, _ error) {
@@ -207,6 +233,7 @@ func (d *directory) writeVersion(ctx context.Context, name string, version int, 
 	if err != nil {
 		return "", err
 	}
+	d.written.Store(name, writtenMetadata{encoded: encoded, parsed: m})
 	// Old versions are deleted, so a process that was frozen can create one again.
 	latest, _, err := d.findLatest(ctx, name)
 	if err != nil {
