@@ -303,10 +303,11 @@ func (c *Converter) plainColumns(first []byte) *shape {
 // withWholeValue puts the column for the whole value before the fields, unless the table has begun.
 func (c *Converter) withWholeValue(fields *shape) *shape {
 	if c.table.countValueColumns("") > 0 {
-		return fields
+		isInTheWay := func(f field) bool { return c.table.field(f.name) == nil && c.table.hasNameLike(f.name) }
+		return newStruct(slices.DeleteFunc(slices.Clone(fields.fields), isInTheWay)...)
 	}
 	whole := field{valueColumn, newPrimitive(iceberg.StringType{})}
-	if c.declared.override(fields).field(valueColumn) != nil {
+	if c.declared.override(fields).hasNameLike(valueColumn) {
 		whole.name = spareValueColumn
 	}
 	return newStruct(append([]field{whole}, fields.fields...)...)

@@ -61,6 +61,8 @@ func TestPlainValues(t *testing.T) {
 		{"a=timestamptz", `{"a":1767225600000001999}`, " a=2026-01-01T00:00:00.000001Z"},
 		{"a=timestamptz", `{"a":20260101}`, "a Unix time"},
 		{"a=timestamptz", `{"a":"2026-01-01T00:00:00"}`, "needs a zone"},
+		{"a=timestamp", `{"a":63072000000}`, "does not fit"},
+		{"Value=int", `{"Value":1}`, " Value=1;"},
 		{"a=date", `{"a":-1}`, " a=1969-12-31;"},
 		{"a=date", `{"a":20260101}`, "does not fit"},
 		{"a.b=int a.c.d=int", `{"a.b":1,"a":{"c.d":2},"a.x":3}`, ` a={"b":1,"c":{"d":2}};`},

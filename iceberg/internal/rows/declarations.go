@@ -74,8 +74,8 @@ type Conflict struct {
 	Type string   // of the column
 	// FreeName is a name that the column can take, to make room for the declared one.
 	FreeName string
-	// IsConvertible says that the declared type holds the values of the column.
-	IsConvertible bool
+	// Change would give the column the declared type.
+	Change TypeChange
 }
 
 // Conflicts compares the declarations with a table.
@@ -98,7 +98,10 @@ func findConflicts(path []string, parent, declared *shape) (found []Conflict) {
 		columnPath := append(slices.Clip(path), column.name)
 		switch isSameName := column.name == f.name; {
 		case isSameName && f.kind == structKind && column.kind != primitiveKind:
-			found = append(found, findConflicts(columnPath, column.shape, f.shape)...)
+			for _, inner := range findConflicts(columnPath, column.shape, f.shape) {
+				inner.Change.Path = f.name + "." + inner.Change.Path
+				found = append(found, inner)
+			}
 		case isSameName && (column.is(f.primitive) || widens(column.shape, f.shape) || widens(f.shape, column.shape)):
 		default:
 			name := column.name + "_old"
@@ -106,7 +109,8 @@ func findConflicts(path []string, parent, declared *shape) (found []Conflict) {
 				name += "_old"
 			}
 			conflict := Conflict{Path: columnPath, Type: column.String(), FreeName: name}
-			conflict.IsConvertible = isSameName && commonType(column.shape, f.shape).is(f.primitive)
+			conflict.Change = TypeChange{Path: f.name, from: column.shape, to: f.shape}
+			conflict.Change.IsConvertible = isSameName && column.hasText() && f.hasText()
 			found = append(found, conflict)
 		}
 	}

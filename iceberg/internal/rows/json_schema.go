@@ -97,7 +97,7 @@ func (e *jsonSchemaExpander) expand(document string, node any) *shape {
 func (s *shape) withProperty(name string, value *shape) *shape {
 	first, rest, isDotted := strings.Cut(name, ".")
 	inner := s.field(first)
-	isTaken := slices.ContainsFunc(s.fields, func(f field) bool { return strings.EqualFold(f.name, first) })
+	isTaken := s.hasNameLike(first)
 	switch {
 	case slices.Contains(strings.Split(name, "."), ""):
 	case isDotted && (!isTaken || (inner != nil && inner.kind == structKind)):

@@ -68,6 +68,11 @@ func (s *shape) field(name string) *shape {
 	return nil
 }
 
+// hasNameLike reports whether SQL cannot tell a name from that of a field.
+func (s *shape) hasNameLike(name string) bool {
+	return slices.ContainsFunc(s.fields, func(f field) bool { return strings.EqualFold(f.name, name) })
+}
+
 // with returns a struct that has f and the other fields of s. s may be nil.
 func (s *shape) with(f field) *shape {
 	if s == nil {
@@ -195,7 +200,8 @@ func holds(column, values *shape) bool {
 		return true
 	case values.isLoose && column.kind == primitiveKind:
 		isNumber := values.isInteger() || values.is(iceberg.Float64Type{})
-		return !isNumber || !column.isInteger()
+		mayWiden := (isNumber && column.isInteger()) || (values.timeRank() > 0 && column.is(iceberg.DateType{}))
+		return !mayWiden
 	}
 	return values.kind == primitiveKind && column.is(values.primitive)
 }

@@ -20,6 +20,8 @@ const (
 	firstDay, lastDay = -719_162, 2_932_896
 	firstMicros       = firstDay * microsPerDay
 	lastMicros        = (lastDay+1)*microsPerDay - 1
+	// From 2100 on, days are more likely a month such as 202701, and seconds are milliseconds before 1973.
+	plausibleMicrosMax = 47_482 * microsPerDay
 )
 
 // connectShape returns the column for a logical type of Debezium or Kafka Connect, or nil.
@@ -77,10 +79,11 @@ func parseTime(column, source *shape, text string) (value int64, ok bool) {
 		}
 	case !isNumber:
 		micros, ok = parseISO(column, text)
-	case source.timeRank() > 0:
+	case source.timeRank() > 0 && (source.unit.Length != 0 || !source.isLoose):
 		micros, ok = parseCount(text, source.unit.Length)
 	case isDate:
 		micros, ok = parseCount(text, day)
+		ok = ok && micros < plausibleMicrosMax
 	default:
 		micros, ok = parseEpoch(text)
 	}
@@ -98,6 +101,9 @@ func parseISO(form *shape, text string) (micros int64, ok bool) {
 	zones := []string{"", "Z", "+00:00", "+0000", "+00"}
 	if form.is(iceberg.TimestampTzType{}) {
 		zones = []string{"Z07:00", "Z0700", "Z07"}
+	}
+	if form.isLoose { // few producers check the format of a JSON Schema
+		zones = append(zones, "")
 	}
 	text = strings.Replace(text, " ", "T", 1)
 	for _, layout := range []string{"2006-01-02T15:04:05", "2006-01-02T15:04"} {
@@ -138,5 +144,6 @@ func parseEpoch(text string) (micros int64, ok bool) {
 	}
 	secondsDigits := secondsDigitsMin + (whole-secondsDigitsMin)%3
 	micros, err := strconv.ParseInt(digits[:secondsDigits+microsPlaces], 10, 64)
-	return micros, err == nil
+	isSeconds := whole <= secondsDigitsMax
+	return micros, err == nil && (!isSeconds || micros < plausibleMicrosMax)
 }

@@ -3,6 +3,7 @@ package rows
 import (
 	"fmt"
 	"math/big"
+	"strconv"
 	"strings"
 	"time"
 
@@ -16,7 +17,7 @@ import (
 // TypeChange is the error for a field whose column cannot take its new type.
 type TypeChange struct {
 	Path string
-	// IsConvertible says that the new type also holds the old values, so that the table can be rewritten.
+	// IsConvertible says that the table can be rewritten, if each of its values fits the new type.
 	IsConvertible bool
 	from, to      *shape
 }
@@ -38,7 +39,7 @@ func (c TypeChange) Declaration() string {
 func commonType(a, b *shape) *shape {
 	x, y := a.asDecimal(), b.asDecimal()
 	switch {
-	case a.kind != primitiveKind || b.kind != primitiveKind:
+	case !a.hasText() || !b.hasText():
 		return nil
 	case a.is(b.primitive), widens(b, a), b.timeRank() > 0 && a.timeRank() > b.timeRank():
 		return a
@@ -50,13 +51,13 @@ func commonType(a, b *shape) *shape {
 		return newPrimitive(iceberg.DecimalTypeOf(min(whole+scale, decimalPrecisionMax), scale))
 	case a.fitsDouble() && b.fitsDouble():
 		return newPrimitive(iceberg.Float64Type{})
-	case a.is(iceberg.BinaryType{}) || b.is(iceberg.BinaryType{}):
-		return nil
 	case a.is(iceberg.StringType{}) || b.is(iceberg.StringType{}):
 		return newPrimitive(iceberg.StringType{})
 	}
 	return nil
 }
+
+func (s *shape) hasText() bool { return s.kind == primitiveKind && !s.is(iceberg.BinaryType{}) }
 
 func (s *shape) isInteger() bool { return s.is(iceberg.Int32Type{}) || s.is(iceberg.Int64Type{}) }
 
@@ -137,12 +138,28 @@ func (c TypeChange) convertValues(values arrow.Array, to arrow.DataType) (arrow.
 		}
 		text := c.textAt(values, i)
 		value, ok := parsePrimitive(c.to, c.from, text)
-		if !ok {
-			return nil, fmt.Errorf("%w, and its value %s does not fit that", c, text)
+		if !ok || isRounded(c.to, text, value) {
+			return nil, fmt.Errorf("%w, and its value %.60q does not fit that", c, text)
 		}
 		appendValue(builder, value)
 	}
 	return builder.NewArray().Data(), nil
+}
+
+// isRounded reports whether a value of a floating-point type has lost digits of its text.
+func isRounded(column *shape, text string, value any) bool {
+	f, isFloat := value.(float64)
+	if !isFloat {
+		return false
+	}
+	bits := 64
+	if column.is(iceberg.Float32Type{}) {
+		bits = 32
+	}
+	const places = 400 // more than a double has
+	before, _ := shiftPoint(text, places)
+	after, _ := shiftPoint(strconv.FormatFloat(f, 'g', -1, bits), places)
+	return before != after
 }
 
 func (c TypeChange) textAt(values arrow.Array, i int) string {

@@ -20,8 +20,11 @@ const replaceHint = "--replace-columns, which keeps the earlier values in a colu
 func (s *session) applyDeclarations(ctx context.Context) error {
 	for _, conflict := range s.declared.Conflicts(s.table.Schema()) {
 		name := strings.Join(conflict.Path, ".")
-		if s.Upsert && conflict.IsConvertible && !s.ReplaceColumns {
-			continue // CheckDeclared asks for it
+		if s.Upsert && conflict.Change.IsConvertible && !s.ReplaceColumns {
+			if err := s.convertColumn(ctx, conflict.Change); err != nil {
+				return err
+			}
+			continue
 		}
 		if !s.ReplaceColumns {
 			return connector.Stopf("add "+replaceHint+s.refillHint(),
@@ -34,9 +37,6 @@ func (s *session) applyDeclarations(ctx context.Context) error {
 		s.log.Info("renamed a column", "from", name, "to", conflict.FreeName)
 	}
 	_, err := s.withColumns(ctx, func() (rows.Row, error) { return nil, s.converter.CheckDeclared() })
-	if change, ok := errors.AsType[rows.TypeChange](err); ok {
-		return connector.Stopf(s.typeChangeHint(change), "%v", err)
-	}
 	return err
 }
 

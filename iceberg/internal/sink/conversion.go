@@ -2,24 +2,32 @@ package sink
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/apache/iceberg-go"
 	"github.com/apache/iceberg-go/table"
 
 	"github.com/moldau/moldau/iceberg/internal/rows"
+	"github.com/moldau/moldau/internal/client/connector"
 )
 
 // convertColumn rewrites the table with another type for a field. Iceberg cannot change that type, so a
 // new column takes the name of the old one, in the same commit as the new files. If a
-// value does not fit, the error wraps change.
+// value does not fit, the table stops.
 func (s *session) convertColumn(ctx context.Context, change rows.TypeChange) error {
+	if s.misfit != nil {
+		return s.misfit
+	}
 	if err := s.budget.rewrites.Acquire(ctx, 1); err != nil {
 		return err
 	}
 	defer s.budget.rewrites.Release(1)
 	s.log.Info("rewriting the table with a new type", "column", change.Declaration())
 	name, newType := change.NewColumn(s.table.Schema())
+	if newType.Equals(iceberg.StringType{}) {
+		s.log.Warn("a column becomes text; if it has numbers, declare their type with --column", "column", name)
+	}
 	fields := s.table.Schema().Fields()
 	place := slices.IndexFunc(fields, func(f iceberg.NestedField) bool { return f.Name == name })
 	err := s.transact(ctx, func(tx *table.Transaction) error {
@@ -46,6 +54,10 @@ func (s *session) convertColumn(ctx context.Context, change rows.TypeChange) err
 		}
 		return tx.ReplaceFiles(ctx, before, after, table.CollectSafePositionDeletes(tasks), s.stored.properties())
 	})
+	if errors.As(err, new(rows.TypeChange)) {
+		s.misfit = connector.Stopf(s.typeChangeHint(change), "%v", err)
+		return s.misfit
+	}
 	if err != nil || place+1 == len(fields) {
 		s.converter.SetSchema(s.table.Schema())
 		return err

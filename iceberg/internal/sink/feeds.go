@@ -2,6 +2,7 @@ package sink
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -60,6 +61,9 @@ func (s *sink) followPatterns(ctx context.Context, start func(*feed)) error {
 	topics, err := connector.MatchTopics(ctx, kafka, s.Patterns)
 	if err != nil {
 		return err
+	}
+	if s.UntilEnd && len(topics)+len(s.Routes) == 0 {
+		return fmt.Errorf("no topic matches %s", strings.Join(s.Patterns, " or "))
 	}
 	if unused := s.UnusedBy(topics); len(unused) > 0 {
 		s.runner.Log.Warn("no topic matches yet; check the spelling", "arguments", strings.Join(unused, " "))

@@ -138,7 +138,7 @@ func (k *keyIndex) updateFiles(ctx context.Context, t *table.Table) error {
 	users := countUsers(tasks)
 	isShared := func(deletes iceberg.DataFile) bool { return users[deletes.FilePath()] > 1 }
 	for _, file := range k.files {
-		file.isChanged = slices.ContainsFunc(file.deleteFiles, isShared)
+		file.isChanged = len(file.deleteFiles) > 1 || slices.ContainsFunc(file.deleteFiles, isShared)
 	}
 	return nil
 }

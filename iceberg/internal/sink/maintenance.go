@@ -25,7 +25,7 @@ const (
 	deletedShareMax = 0.2
 	// snapshotsMin are kept, because a query may still read one that has only just been replaced. As a
 	// property of the table, this would turn off the expiry of Amazon S3 Tables.
-	snapshotsMin = 5
+	snapshotsMin = 10
 	// mergeTimeMax ends the merging of further days, because the table gets no records meanwhile.
 	mergeTimeMax = 5 * time.Minute
 	// maintenanceWaitMax limits the wait for other tables. The table tries again after its next commit.
@@ -76,7 +76,7 @@ func (s *session) maintain(ctx context.Context) error {
 	if err := s.mergeFiles(ctx); err != nil {
 		return fmt.Errorf("merge small files: %w", err)
 	}
-	if err := s.mergeManifests(ctx); err != nil {
+	if err := s.transact(ctx, mergeManifests(ctx)); err != nil {
 		return fmt.Errorf("merge manifests: %w", err)
 	}
 	// In a catalog, a renamed table can share its folder with a new one (apache/iceberg issue 7052).
@@ -214,9 +214,9 @@ func chooseFiles(tasks []table.FileScanTask) (chosen []table.FileScanTask) {
 	return append(chosen, small...)
 }
 
-func (s *session) mergeManifests(ctx context.Context) error {
-	return s.transact(ctx, func(tx *table.Transaction) error {
+func mergeManifests(ctx context.Context) stage {
+	return func(tx *table.Transaction) error {
 		_, err := tx.RewriteManifests(ctx)
 		return err
-	})
+	}
 }

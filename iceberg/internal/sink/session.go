@@ -40,7 +40,7 @@ type session struct {
 	records, invalid int64    // in batch
 	next             position // after batch
 	needsMerge       bool     // the last commit has left more deleted rows than others
-	rewrites         int      // calls of removeDeletes
+	rewrites         int      // commits that have replaced delete files
 }
 
 func (f *feed) runSession(ctx context.Context, tables warehouse.Warehouse) error {
@@ -90,6 +90,9 @@ func (s *session) start(ctx context.Context) (err error) {
 	}
 	s.next = s.stored.clone()
 	if err := s.checkPosition(ctx); err != nil {
+		return err
+	}
+	if err := s.upgradeProperties(ctx); err != nil {
 		return err
 	}
 	s.converter = rows.NewConverter(s.table.Schema(), s.declared, s.Schemas(ctx))
@@ -244,7 +247,8 @@ func (s *session) convert(ctx context.Context, r *kgo.Record) (rows.Row, error) 
 
 func (s *session) convertInvalid(ctx context.Context, r *kgo.Record, reason error) (rows.Row, error) {
 	if !s.KeepInvalid {
-		return nil, s.stopAt(ctx, r, reason, "keep such records in the column _kafka_raw with --keep-invalid")
+		return nil, s.stopAt(ctx, r, reason, "keep such records in the column _kafka_raw with --keep-invalid, "+
+			"or, if a field has a new type, declare that with --column")
 	}
 	row, err := s.withColumns(ctx, func() (rows.Row, error) { return s.converter.ConvertInvalid(ctx, r, reason) })
 	s.invalid++

@@ -56,6 +56,7 @@ type feed struct {
 	nextMaintenance time.Time
 	nextOrphanScan  time.Time
 	warnedColumns   []string
+	misfit          error // why a conversion has failed, which each retry would write the table to find again
 
 	mu struct {
 		sync.Mutex
@@ -67,6 +68,9 @@ type feed struct {
 // operator. With UntilEnd, it returns the errors of the tables.
 func Run(ctx context.Context, runner *connector.Runner, options connector.IcebergOptions) error {
 	s := &sink{IcebergOptions: options, runner: runner, budget: newBudget()}
+	if _, err := rows.ParseDeclarations(s.Declarations); err != nil { // also those of topics that appear later
+		return fmt.Errorf("--column: %w", err)
+	}
 	for _, route := range options.Routes {
 		if _, err := s.addFeed(route); err != nil {
 			return err

@@ -49,6 +49,7 @@ func (s *session) definition() warehouse.Definition {
 			table.ParquetRowGroupSizeBytesKey:         strconv.Itoa(rowGroupBytes),
 			table.ParquetPageSizeBytesKey:             strconv.Itoa(pageBytes),
 			table.ParquetDictSizeBytesKey:             strconv.Itoa(2 * pageBytes),
+			table.ParquetCompressionKey:               "zstd", // Spark would fail to apply the level to gzip
 			table.ParquetCompressionLevelKey:          "1",
 			table.MetadataDeleteAfterCommitEnabledKey: "true",
 			table.MetadataPreviousVersionsMaxKey:      "20",
@@ -66,6 +67,18 @@ func (s *session) definition() warehouse.Definition {
 		}))
 	}
 	return d
+}
+
+// upgradeProperties corrects what earlier releases have set.
+func (s *session) upgradeProperties(ctx context.Context) error {
+	properties := s.table.Properties()
+	if properties.GetInt(table.MinSnapshotsToKeepKey, 0) != 5 {
+		return nil
+	}
+	return s.transact(ctx, func(tx *table.Transaction) error {
+		codec := iceberg.Properties{table.ParquetCompressionKey: properties.Get(table.ParquetCompressionKey, "zstd")}
+		return errors.Join(tx.RemoveProperties([]string{table.MinSnapshotsToKeepKey}), tx.SetProperties(codec))
+	})
 }
 
 // reload loads the table again. The session can continue if another engine has only maintained it.
@@ -86,8 +99,11 @@ func (s *session) reload(ctx context.Context) error {
 	return nil
 }
 
-// transact commits the changes of stage, unless the table has got another snapshot meanwhile.
-func (s *session) transact(ctx context.Context, stage func(*table.Transaction) error) error {
+// A stage adds changes to a transaction.
+type stage func(*table.Transaction) error
+
+// transact commits changes, unless the table has got another snapshot meanwhile.
+func (s *session) transact(ctx context.Context, changes stage) error {
 	if err := s.reload(ctx); err != nil {
 		return err
 	}
@@ -95,7 +111,7 @@ func (s *session) transact(ctx context.Context, stage func(*table.Transaction) e
 	if err := tx.AssertRefSnapshotID(table.MainBranch); err != nil {
 		return err
 	}
-	if err := stage(tx); err != nil {
+	if err := changes(tx); err != nil {
 		return err
 	}
 	t, err := tx.Commit(ctx)
@@ -111,15 +127,19 @@ func (s *session) commit(ctx context.Context) error {
 		return nil
 	}
 	s.next.Time = time.Now().UTC().Truncate(time.Millisecond)
+	var cleanups []stage
 	err := s.transact(ctx, func(tx *table.Transaction) error {
 		added, err := s.finishBatch(ctx)
 		if err != nil {
 			return err
 		}
-		if err := s.addSnapshot(ctx, tx, added); err != nil || len(added.replacedDeletes) == 0 {
-			return err
+		err = s.addSnapshot(ctx, tx, added)
+		cleanups = s.planCleanups(ctx, added.replacedDeletes)
+		for err == nil && len(cleanups) > 0 && s.Catalog == "" {
+			err = cleanups[0](tx)
+			cleanups = cleanups[1:]
 		}
-		return s.removeDeletes(ctx, tx, added.replacedDeletes)
+		return err
 	})
 	if err != nil {
 		return fmt.Errorf("commit: %w", err)
@@ -142,7 +162,7 @@ func (s *session) commit(ctx context.Context) error {
 	s.batch = nil
 	s.account.setMemory(0)
 	s.records, s.invalid = 0, 0
-	return nil
+	return s.commitEach(ctx, cleanups)
 }
 
 func (s *session) finishBatch(ctx context.Context) (files, error) {
@@ -156,22 +176,43 @@ func (s *session) finishBatch(ctx context.Context) (files, error) {
 	return s.batch.finish(ctx, s.table)
 }
 
-// removeDeletes adds a second snapshot with the same rows. iceberg-go 0.7.0 removes delete files only in
-// a rewrite, whose new ones would get an old sequence number and so miss newer data files.
-func (s *session) removeDeletes(ctx context.Context, tx *table.Transaction, deletes []iceberg.DataFile) error {
+// planCleanups returns the snapshots that remove replaced delete files, and change no rows. iceberg-go
+// 0.7.0 does that only in a rewrite, whose new files would get too old a sequence number.
+func (s *session) planCleanups(ctx context.Context, deletes []iceberg.DataFile) []stage {
+	if len(deletes) == 0 {
+		return nil
+	}
+	cleanups := []stage{func(tx *table.Transaction) error {
+		rewrite := tx.NewRewrite(s.next.properties())
+		for _, file := range deletes {
+			rewrite.DeleteFile(file)
+		}
+		return rewrite.Commit(ctx)
+	}}
 	// A rewrite reads all manifests twice, and each commit adds one.
 	const commitsPerManifestMerge = 10
 	s.rewrites++
 	if s.rewrites%commitsPerManifestMerge == 0 {
-		if _, err := tx.RewriteManifests(ctx); err != nil {
-			return err
+		cleanups = append(cleanups, mergeManifests(ctx))
+	}
+	return cleanups
+}
+
+// commitEach is for catalogs, because Unity takes one snapshot at a time (apache/iceberg-python issue 3076).
+func (s *session) commitEach(ctx context.Context, cleanups []stage) error {
+	for _, cleanup := range cleanups {
+		err := s.transact(ctx, func(tx *table.Transaction) error {
+			if currentSnapshotID(s.table) != s.index.snapshotID {
+				return warehouse.ErrConflict
+			}
+			return cleanup(tx)
+		})
+		if err != nil {
+			return fmt.Errorf("remove replaced delete files: %w", err)
 		}
+		s.index.snapshotID = currentSnapshotID(s.table)
 	}
-	rewrite := tx.NewRewrite(s.next.properties())
-	for _, file := range deletes {
-		rewrite.DeleteFile(file)
-	}
-	return rewrite.Commit(ctx)
+	return nil
 }
 
 func currentSnapshotID(t *table.Table) int64 {

@@ -41,8 +41,6 @@ type writtenMetadata struct {
 
 var metadataName = regexp.MustCompile(`/metadata/v(\d{1,18})(\.gz)?\.metadata\.json$`)
 
-var bucketScheme = regexp.MustCompile(`^(s3a?|gs|abfss?):`)
-
 // OpenDirectory returns the warehouse at a path or in a bucket, after testing that it can commit there.
 func OpenDirectory(ctx context.Context, location string, options ...Option) (Warehouse, error) {
 	root, err := normalizeRoot(location)
@@ -66,7 +64,7 @@ func normalizeRoot(location string) (string, error) {
 	}
 	root := strings.TrimRight(strings.TrimPrefix(location, "file://"), "/")
 	if !strings.Contains(root, "://") {
-		if scheme := bucketScheme.FindString(root); scheme != "" {
+		if scheme := objectstore.BucketScheme(root); scheme != "" {
 			return "", connector.Stopf("begin it with "+scheme+"//",
 				"the warehouse %q is no valid URL", redact.URL(root))
 		}

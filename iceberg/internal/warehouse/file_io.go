@@ -59,7 +59,7 @@ func storeURL(location string) string {
 	return "file:///" + strings.TrimLeft(location, "/")
 }
 
-func isBucket(location string) bool { return bucketScheme.MatchString(location) }
+func isBucket(location string) bool { return objectstore.BucketScheme(location) != "" }
 
 func (f *fileIO) location(key string) string { return f.root + "/" + key }
 

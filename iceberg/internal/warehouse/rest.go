@@ -36,9 +36,11 @@ func OpenREST(
 	if err != nil || (u.Scheme != "http" && u.Scheme != "https") {
 		return nil, connector.Stopf("use one like https://catalog.example.com", "--catalog is no HTTP URL")
 	}
-	if _, _, err := parseEncryption(properties); err != nil {
+	encryption, kmsKey, err := parseEncryption(properties)
+	if err != nil {
 		return nil, err
 	}
+	options = append([]Option{WithEncryption(encryption, kmsKey)}, options...) // no table can turn it off
 	registerBuckets()
 	all := iceberg.Properties{}
 	maps.Copy(all, properties)
@@ -110,6 +112,9 @@ func (c restCatalog) LoadTable(ctx context.Context, id table.Identifier) (*table
 		return nil, catalog.ErrNoSuchTable
 	}
 	if err != nil {
+		return nil, err
+	}
+	if err := checkNoEndpoint(t.Properties()); err != nil {
 		return nil, err
 	}
 	files := func(ctx context.Context) (icebergio.IO, error) {

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/apache/iceberg-go"
+	"github.com/apache/iceberg-go/table"
 
 	"github.com/moldau/moldau/internal/client/connector"
 )
@@ -67,6 +68,26 @@ func TestOtherEncryptionIsRefused(t *testing.T) {
 func TestWarehouseErrorsHideTokens(t *testing.T) {
 	_, err := OpenDirectory(t.Context(), "abfss://lake@acme.dfs.core.windows.net/a?sv=1&sig=s3cret")
 	if err == nil || strings.Contains(err.Error(), "s3cret") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestTableCannotChooseAnEndpoint(t *testing.T) {
+	metadata, err := table.NewMetadata(iceberg.NewSchema(0), iceberg.UnpartitionedSpec, table.UnsortedSortOrder,
+		"gs://acme/clicks", iceberg.Properties{"gcs.service.host": "http://127.0.0.1:1"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_ = json.NewEncoder(w).Encode(map[string]any{"metadata": metadata, "metadata-location": "gs://acme/clicks/m"})
+	}))
+	defer server.Close()
+	w, err := OpenREST(t.Context(), server.URL, "", nil /* properties */)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer w.Close()
+	if _, err := w.Load(t.Context(), "lake.clicks"); !strings.Contains(fmt.Sprint(err), "gcs.service.host") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -92,9 +92,20 @@ func bucketOptions(file *url.URL, properties map[string]string) (o objectstore.O
 		return o, nil
 	}
 	if o.Credentials == (objectstore.Credentials{}) {
-		o.Endpoint = "" // whoever can set a table's properties must not get the sink's own token
+		o.Endpoint = "" // the token of the machine goes only to its cloud
 	}
 	return o, nil
+}
+
+// checkNoEndpoint refuses the properties with which whoever may alter a table could receive the sink's
+// tokens, because iceberg-go prefers them to its configuration. S3 gets only signatures.
+func checkNoEndpoint(ofTable map[string]string) error {
+	for name := range ofTable {
+		if name == icebergio.GCSServiceHost || strings.HasPrefix(name, icebergio.ADLSConnectionStringPrefix) {
+			return connector.Stopf("move it to --catalog-config", "the table has the property %s", name)
+		}
+	}
+	return nil
 }
 
 func s3Options(properties map[string]string) objectstore.Options {

@@ -100,7 +100,8 @@ func (l *azureLogin) fetch(ctx context.Context) (_ string, expiry time.Time, err
 	l.transport.isDown.Store(false)
 	chain := l.chain
 	if chain == nil {
-		options := azidentity.DefaultAzureCredentialOptions{ClientOptions: azureClientOptions(l.transport.client())}
+		var options azidentity.DefaultAzureCredentialOptions // it retries while a managed identity is being updated
+		options.Transport = l.transport.client()
 		if chain, err = azidentity.NewDefaultAzureCredential(&options); err != nil {
 			return "", expiry, newCredentialError(err, false /* isOutage */, remedy)
 		}

@@ -9,10 +9,9 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/moldau/moldau/internal/kit/redact"
-
 	"github.com/moldau/moldau/internal/config"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/redact"
 )
 
 // Open returns the store at a URL that ParseURL accepts. It does not contact the store; see Check. A
@@ -149,3 +148,9 @@ func checkRange(offset, length, size int64) error {
 	}
 	return nil
 }
+
+var bucketScheme = regexp.MustCompile(`^(s3a?|gs|abfss?):`)
+
+// BucketScheme returns the scheme with its colon, or "" unless a location is meant for a bucket. A typo
+// can make such a location a valid path.
+func BucketScheme(location string) string { return bucketScheme.FindString(location) }

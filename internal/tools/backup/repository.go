@@ -69,7 +69,7 @@ type RepositoryOptions struct {
 // OpenRepository returns the repository at location, which is a directory, "file:///path" or
 // the URL of a bucket. It does not access the repository.
 func OpenRepository(e env.Env, location string, o RepositoryOptions) (Repository, error) {
-	if !strings.Contains(location, "://") {
+	if !strings.Contains(location, "://") && objectstore.BucketScheme(location) == "" {
 		return directory{e.FS, location}, nil
 	}
 	parsed, err := objectstore.ParseURL(location)

@@ -69,6 +69,11 @@ func TestUpsertFollowsTypeChanges(t *testing.T) {
 		l.expect(engine, "items", "SELECT COLUMNS('^[^_]') FROM t ORDER BY _kafka_offset",
 			converted+"\n0.1250|2026-01-01 12:00:00+00|[XL]|2\n"+converted)
 	}
+	l.expectStop(flags+" --column "+topic+".price=double", "1500. does not fit that")
+	for _, declared := range []string{"string", "int"} {
+		l.catchUp(flags + " --column " + topic + ".n=" + declared)
+	}
+	l.expect("duckdb", "items", "SELECT sum(n) FROM t", "4")
 	write("3", `b={"price":1,"sold":"2026-01-01T12:00:00Z","sizes":[],"n":true}`)
 	l.expectStop(flags, "--replace-columns.*pg resync shop --tables public.items")
 }
