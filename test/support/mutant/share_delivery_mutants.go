@@ -24,7 +24,7 @@ var shareDeliveryMutants = []mutant{
 	{
 		name:    "share-renewal-ignored",
 		bug:     "a renewal succeeds, but the lock ends at its old time",
-		oldText: "s.due = p.dueIn(s.member.LockDuration(&p.config))\n\tcase ackType == Reject:",
+		oldText: "s.due = p.dueIn(a.Terms.DurationFor(s.member, &p.config))\n\tcase ackType == Reject:",
 		newText: "case ackType == Reject:",
 		tests:   simulatedShareGroup,
 	},
