@@ -70,10 +70,10 @@ func parseReceipt(text string) (r receipt, ok bool) {
 
 // acknowledgement is one element of a request, and its outcome.
 type acknowledgement struct {
-	Receipt string `json:"receipt"`
-	Action  string `json:"action"`
-	LockMs  *int32 `json:"lock_ms"`
-	DelayMs *int32 `json:"delay_ms"`
+	Receipt string     `json:"receipt"`
+	Action  string     `json:"action"`
+	LockMs  *jsonInt32 `json:"lock_ms"`
+	DelayMs *jsonInt32 `json:"delay_ms"`
 
 	receipt   receipt
 	kind      int8
@@ -113,7 +113,9 @@ func (a *acknowledgement) parse() error {
 	return nil
 }
 
-func (a *acknowledgement) lockMillis() int32 { return *cmp.Or(a.LockMs, &a.receipt.lockMillis) }
+func (a *acknowledgement) lockMillis() int32 {
+	return *cmp.Or((*int32)(a.LockMs), &a.receipt.lockMillis)
+}
 
 // acknowledge accepts, releases, rejects or renews the deliveries whose receipts are in the body.
 func (rq *request) acknowledge() error {
@@ -159,8 +161,8 @@ func groupAcknowledgements(all []acknowledgement) (groups [][]*acknowledgement, 
 		return nil, badRequest("the body must have a list of 1 to %d acknowledgements", receiveRecordsMax)
 	}
 	type groupKey struct {
-		receipt           // without its offset
-		delayMillis int32 // or -1
+		receipt               // without its offset
+		delayMillis jsonInt32 // or -1
 	}
 	indexes := map[groupKey]int{} // in groups
 	seen := map[receipt]bool{}
@@ -173,7 +175,7 @@ func groupAcknowledgements(all []acknowledgement) (groups [][]*acknowledgement, 
 			return nil, unprocessable("acknowledgements[%d] repeats a receipt", i)
 		}
 		seen[a.receipt] = true
-		key := groupKey{receipt: a.receipt, delayMillis: *cmp.Or(a.DelayMs, new(int32(-1)))}
+		key := groupKey{receipt: a.receipt, delayMillis: *cmp.Or(a.DelayMs, new(jsonInt32(-1)))}
 		key.lockMillis = a.lockMillis()
 		key.offset = 0
 		if _, ok := indexes[key]; !ok {
@@ -318,7 +320,7 @@ func (rq *request) newAcknowledgeRequest(queue string, group []*acknowledgement)
 	req.GroupID = &queue
 	req.MemberID = first.member.id()
 	req.ShareSessionEpoch = wire.NoShareSession // a Moldau extension: the locks belong to the member ID
-	terms := wire.LockTerms{LockMs: group[0].lockMillis(), DelayMs: group[0].DelayMs, Client: rq.host}
+	terms := wire.LockTerms{LockMs: group[0].lockMillis(), DelayMs: (*int32)(group[0].DelayMs), Client: rq.host}
 	req.UnknownTags.Set(wire.LockTermsTag, appendJSON(nil, terms))
 	p := kmsg.ShareAcknowledgeRequestTopicPartition{Partition: first.partition}
 	for _, a := range group {

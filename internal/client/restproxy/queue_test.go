@@ -239,7 +239,7 @@ func TestRequestsChooseLocksAndDelays(t *testing.T) {
 	}
 	c.expect(200, acknowledgeQ, with("renew", `"lock_ms":99999999`), `"lock_ms":1800000`)
 	c.expect(422, acknowledgeQ, with("accept", `"delay_ms":1`))
-	c.expect(200, acknowledgeQ, with("release", `"delay_ms":600000`))
+	c.expect(200, acknowledgeQ, with("release", `"delay_ms":600000.0`))
 	c.expect(200, "POST /queues/q/receive?wait_ms=0", "", `"records":[]`)
 	c.produce("q", 0, "c")
 	c.expect(200, "POST /topics/q", `{"records":[{"value":1,"headers":[{"key":"moldau.delay.ms","value":"600000"}]}]}`)
