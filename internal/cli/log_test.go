@@ -13,6 +13,7 @@ import (
 
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/testkit/cluster"
+	"github.com/moldau/moldau/internal/testkit/onebatch"
 )
 
 // setUpLogDir returns the log directory of a stopped broker. Its topic orders has three batches of
@@ -22,37 +23,31 @@ func setUpLogDir(t *testing.T) (s shell, dir string) {
 	dir = t.TempDir()
 	s, stop := startBrokerInDir(t, dir)
 	s.mustRun("", "topic", "create", "orders")
-	// A client that is still loading the metadata may split a batch, so it flushes only afterwards.
-	partitioned := make(partitionedRecords, 10)
-	cl, err := kgo.NewClient(kgo.SeedBrokers(strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")), kgo.ManualFlushing(),
-		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.WithHooks(partitioned))
+	cl, err := kgo.NewClient(onebatch.Options(
+		kgo.SeedBrokers(strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")),
+		kgo.ProducerBatchCompression(kgo.NoCompression()),
+	)...)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer cl.Close()
 	for i := range 3 {
-		produced := kgo.AbortingFirstErrPromise(cl)
+		var records []*kgo.Record
 		for j := range 10 {
 			r := &kgo.Record{
 				Topic: "orders",
 				Key:   fmt.Appendf(nil, "k%d", j),
 				Value: []byte(strings.Repeat(string(rune('a'+i)), 20)),
 			}
-			cl.Produce(t.Context(), r, produced.Promise())
-			<-partitioned
+			records = append(records, r)
 		}
-		if err := errors.Join(cl.Flush(t.Context()), produced.Err()); err != nil {
+		if err := onebatch.Produce(t.Context(), cl, records...); err != nil {
 			t.Fatal(err)
 		}
 	}
 	stop()
 	return s, dir
 }
-
-// partitionedRecords is a client hook that receives each record once it has joined a batch.
-type partitionedRecords chan *kgo.Record
-
-func (p partitionedRecords) OnProduceRecordPartitioned(r *kgo.Record, _ int32) { p <- r }
 
 // startBrokerInDir runs a broker on dir until stop is called or the test ends.
 func startBrokerInDir(t *testing.T, dir string) (s shell, stop func()) {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/moldau/moldau/internal/node/control/cluster"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/testkit/onebatch"
 )
 
 // logsIn lists the directories of partitions in dir.
@@ -157,19 +158,12 @@ func TestFirstWritesShareSyncs(t *testing.T) {
 		return nil
 	}
 	disk.fail.Store(&count)
-	c := client(t, b, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ManualFlushing())
+	c := client(t, b, onebatch.Options(kgo.RecordPartitioner(kgo.ManualPartitioner()))...)
+	var records []*kgo.Record
 	for i := range int32(partitions) {
-		c.Produce(t.Context(), &kgo.Record{
-			Topic:     "t",
-			Partition: i,
-			Value:     []byte("a"),
-		}, func(_ *kgo.Record, err error) {
-			if err != nil {
-				t.Error(err)
-			}
-		})
+		records = append(records, &kgo.Record{Topic: "t", Partition: i, Value: []byte("a")})
 	}
-	if err := c.Flush(t.Context()); err != nil {
+	if err := onebatch.Produce(t.Context(), c, records...); err != nil {
 		t.Fatal(err)
 	}
 	mu.Lock()

@@ -23,6 +23,7 @@ import (
 	"github.com/moldau/moldau/internal/node/replication/partition"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/logdir"
+	"github.com/moldau/moldau/internal/testkit/onebatch"
 )
 
 // replicatedTopic is a topic named "t" with one partition, in a cluster of three nodes.
@@ -265,11 +266,11 @@ func TestFollowerRestartsAtLogStart(t *testing.T) {
 	withReplicatedTopic(t, nil, nil, func(c *replicatedTopic) {
 		c.produce("t", "a")
 		c.stop(c.third)
-		client := c.client(kgo.ManualFlushing())
+		var records []*kgo.Record
 		for range 5 { // one batch, so that the new log start offset lies inside it
-			client.Produce(c.context(), &kgo.Record{Topic: "t", Value: []byte("b")}, nil)
+			records = append(records, &kgo.Record{Topic: "t", Value: []byte("b")})
 		}
-		c.check(client.Flush(c.context()))
+		c.check(onebatch.Produce(c.context(), c.client(onebatch.Options()...), records...))
 		var before kadm.Offsets
 		before.AddOffset("t", 0, 3, -1)
 		deleted, err := kadm.NewClient(c.client()).DeleteRecords(c.context(), before)

@@ -19,6 +19,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/staterecord"
+	"github.com/moldau/moldau/internal/testkit/onebatch"
 )
 
 // shareFetchTest has the topic "t", and the share group "g" with the start offset 0 in its
@@ -89,16 +90,17 @@ func (c *shareFetchTest) configureGroup(configs ...string) {
 // produceBatch writes n records of the given size to a partition, in one batch.
 func (c *shareFetchTest) produceBatch(topic string, index int32, n, bytes int) {
 	c.t.Helper()
-	client := c.client(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ManualFlushing(),
-		kgo.ProducerBatchCompression(kgo.NoCompression()))
+	client := c.client(onebatch.Options(
+		kgo.RecordPartitioner(kgo.ManualPartitioner()),
+		kgo.ProducerBatchCompression(kgo.NoCompression()),
+	)...)
 	defer client.Close()
-	var first kgo.FirstErrPromise
+	var records []*kgo.Record
 	for range n {
-		r := &kgo.Record{Topic: topic, Partition: index, Value: make([]byte, bytes)}
-		client.Produce(c.context(), r, first.Promise())
+		records = append(records, &kgo.Record{Topic: topic, Partition: index, Value: make([]byte, bytes)})
 	}
-	if err := client.Flush(c.context()); err != nil || first.Err() != nil {
-		c.t.Fatal(err, first.Err())
+	if err := onebatch.Produce(c.context(), client, records...); err != nil {
+		c.t.Fatal(err)
 	}
 }
 

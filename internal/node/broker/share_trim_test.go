@@ -8,6 +8,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/testkit/onebatch"
 )
 
 // With -v, this prints the bytes of a delivery from a batch of 900 jobs of 1 kB.
@@ -37,7 +39,7 @@ func TestQueueDeliveryOmitsTheRestOfItsBatch(t *testing.T) {
 
 // commitJobs writes one transactional batch.
 func (c *shareFetchTest) commitJobs(n int, codec kgo.CompressionCodec) (jobs []*kgo.Record) {
-	client := c.client(kgo.TransactionalID("jobs"), kgo.ManualFlushing(), kgo.ProducerBatchCompression(codec))
+	client := c.client(onebatch.Options(kgo.TransactionalID("jobs"), kgo.ProducerBatchCompression(codec))...)
 	if err := client.BeginTransaction(); err != nil {
 		c.t.Fatal(err)
 	}
@@ -45,9 +47,8 @@ func (c *shareFetchTest) commitJobs(n int, codec kgo.CompressionCodec) (jobs []*
 		job := &kgo.Record{Topic: "t", Value: make([]byte, 1000), Timestamp: time.Now().Add(time.Duration(i) * time.Second)}
 		_, _ = rand.Read(job.Value[:300]) // never fails
 		jobs = append(jobs, job)
-		client.Produce(c.context(), job, nil)
 	}
-	if err := client.Flush(c.context()); err != nil {
+	if err := onebatch.Produce(c.context(), client, jobs...); err != nil {
 		c.t.Fatal(err)
 	}
 	if err := client.EndTransaction(c.context(), kgo.TryCommit); err != nil {

@@ -20,6 +20,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau/internal/testkit/onebatch"
 	"github.com/moldau/moldau/test/support/peers"
 	"github.com/moldau/moldau/test/support/subject"
 )
@@ -45,7 +46,7 @@ func newClient(t *testing.T, address string, opts ...kgo.Opt) *kgo.Client {
 // whose values start with "batch/record".
 func writeBatches(t *testing.T, address, topic string, from, to int) {
 	t.Helper()
-	c := subject.NewBatchProducer(t, address, kgo.ProducerBatchCompression(kgo.NoCompression()))
+	c := newClient(t, address, onebatch.Options()...)
 	defer c.Close()
 	for i := from; i < to; i++ {
 		var records []*kgo.Record
@@ -56,7 +57,7 @@ func writeBatches(t *testing.T, address, topic string, from, to int) {
 				Value: fmt.Appendf(nil, "%d/%d %s", i, j, strings.Repeat("x", 200)),
 			})
 		}
-		if err := c.ProduceBatch(t.Context(), records...); err != nil {
+		if err := onebatch.Produce(t.Context(), c, records...); err != nil {
 			t.Fatal(err)
 		}
 	}

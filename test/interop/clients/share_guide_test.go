@@ -11,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau/internal/testkit/onebatch"
 	"github.com/moldau/moldau/test/support/long"
 	"github.com/moldau/moldau/test/support/peers"
 	"github.com/moldau/moldau/test/support/subject"
@@ -145,13 +146,14 @@ func produceGuideJobs(t *testing.T, address string) string {
 	for _, codec := range []kgo.CompressionCodec{
 		kgo.NoCompression(), kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression(),
 	} {
-		producer := franzClient(t, address, kgo.ManualFlushing(), kgo.ProducerBatchCompression(codec))
+		producer := franzClient(t, address, onebatch.Options(kgo.ProducerBatchCompression(codec))...)
+		var records []*kgo.Record
 		for range 155 {
 			job := rand.Text()
 			fmt.Fprintln(&jobs, job)
-			producer.Produce(t.Context(), &kgo.Record{Topic: "emails", Value: fmt.Appendf(nil, "%100s", job)}, nil)
+			records = append(records, &kgo.Record{Topic: "emails", Value: fmt.Appendf(nil, "%100s", job)})
 		}
-		if err := producer.Flush(t.Context()); err != nil {
+		if err := onebatch.Produce(t.Context(), producer, records...); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau/internal/testkit/onebatch"
 	"github.com/moldau/moldau/test/support/peers"
 	"github.com/moldau/moldau/test/support/subject"
 )
@@ -36,14 +37,17 @@ func createFilledTopic(t *testing.T, address string) string {
 	}
 	for i := range batches {
 		transaction, commit := i%10 == 4 || i%10 == 7, i%10 == 4
-		opts := []kgo.Opt{kgo.DefaultProduceTopic(topic),
+		opts := []kgo.Opt{kgo.SeedBrokers(address), kgo.DefaultProduceTopic(topic),
 			kgo.ProducerBatchCompression(codecs[i%8/2]), kgo.RecordPartitioner(kgo.ManualPartitioner())}
 		if transaction {
 			opts = append(opts, kgo.TransactionalID(fmt.Sprintf("%s %d", topic, i%3)))
 		} else {
 			opts = append(opts, kgo.DisableIdempotentWrite())
 		}
-		client := subject.NewBatchProducer(t, address, opts...)
+		client, err := kgo.NewClient(onebatch.Options(opts...)...)
+		if err != nil {
+			t.Fatal(err)
+		}
 		if transaction {
 			if err := client.BeginTransaction(); err != nil {
 				t.Fatal(err)
@@ -66,10 +70,10 @@ func createFilledTopic(t *testing.T, address string) string {
 			}
 			records = append(records, r)
 		}
-		err := client.ProduceBatch(t.Context(), records...)
+		err = onebatch.Produce(t.Context(), client, records...)
 		if err == nil && transaction {
 			if err = client.EndTransaction(t.Context(), kgo.TransactionEndTry(commit)); err == nil {
-				awaitMarker(t, client.Client, topic)
+				awaitMarker(t, client, topic)
 			}
 		}
 		if err != nil {
