@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/core/access"
 )
 
@@ -62,11 +63,7 @@ func (f *aclFlags) parse() (s aclSelection, err error) {
 		if p == "" || p == "User:" {
 			return s, usagef("--principal is empty")
 		}
-		kind, _, ok := strings.Cut(p, ":")
-		if !ok || strings.Contains(kind, "=") { // a distinguished name may contain a colon
-			p = "User:" + p
-		}
-		s.principals = append(s.principals, p)
+		s.principals = append(s.principals, admin.QualifyPrincipal(p))
 	}
 	for _, name := range f.operations {
 		op, ok := access.ParseOperation(name)
@@ -123,9 +120,8 @@ func (s aclSelection) expand(defaultHost string) (acls []access.ACL, err error) 
 		return nil, usagef("name a --principal and a resource: --topic, --group, --transactional-id or --cluster")
 	}
 	for _, p := range s.principals {
-		if kind, name, _ := strings.Cut(p, ":"); kind != "User" && strings.EqualFold(kind, "User") {
-			return nil, usagef("--principal %s matches no client, because principals are case-sensitive; write User:%s",
-				p, name)
+		if err := admin.CheckPrincipal(p); err != nil {
+			return nil, asUsageError(err)
 		}
 	}
 	if s.hosts == nil {
@@ -158,8 +154,7 @@ func (s aclSelection) expand(defaultHost string) (acls []access.ACL, err error) 
 	return slices.Compact(slices.SortedFunc(slices.Values(acls), access.Compare)), nil
 }
 
-// combinations returns the ACLs for `acl add`. It rejects those that the cluster would accept but
-// that would not do what they seem to.
+// combinations returns the ACLs for `acl add`.
 func (f *aclFlags) combinations() ([]access.ACL, error) {
 	s, err := f.parse()
 	acls, expandErr := s.expand(access.Wildcard)
@@ -170,17 +165,9 @@ func (f *aclFlags) combinations() ([]access.ACL, error) {
 		return nil, usagef("--operation is required, for example --operation read")
 	}
 	for i := range acls {
-		a := &acls[i]
-		a.Permission = f.permission()
-		switch err := a.Check(); {
-		case err != nil:
-			return nil, &usageError{err}
-		case a.Host != access.Wildcard && !access.ParseHost(a.Host).IsValid():
-			return nil, usagef("--host %s is not an IP address or a CIDR range; host names are not resolved", a.Host)
-		// Kafka treats an asterisk as a wildcard only if it is the whole of a literal name.
-		case strings.HasSuffix(a.Name, "*") && (a.Name != access.Wildcard || a.Pattern == access.Prefixed):
-			return nil, usagef("%s would match only a literal *; use --%s-prefix without the *, or --%[2]s '*' for all",
-				a.Resources(), a.Resource)
+		acls[i].Permission = f.permission()
+		if err := admin.CheckACL(acls[i]); err != nil {
+			return nil, asUsageError(err)
 		}
 	}
 	return acls, nil

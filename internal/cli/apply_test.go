@@ -13,6 +13,9 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
 	"github.com/moldau/moldau/internal/client/apply"
 	"github.com/moldau/moldau/internal/config"
 	"github.com/moldau/moldau/internal/testkit/cluster"
@@ -82,6 +85,23 @@ func (s shell) withEnv(variable string) shell {
 	return s
 }
 
+// setQuotaOfAsterisk sets a quota that other tools accept, and that ours refuse.
+func (s shell) setQuotaOfAsterisk() {
+	s.t.Helper()
+	client, err := kadm.NewOptClient(kgo.SeedBrokers(environ(s.env).get("MOLDAU_BOOTSTRAP")))
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	defer client.Close()
+	_, err = client.AlterClientQuotas(s.t.Context(), []kadm.AlterClientQuotaEntry{{
+		Entity: kadm.ClientQuotaEntity{{Type: "client-id", Name: new("*")}},
+		Ops:    []kadm.AlterClientQuotaOp{{Key: "request_percentage", Value: 1}},
+	}})
+	if err != nil {
+		s.t.Fatal(err)
+	}
+}
+
 func TestApplyIsIdempotentAndExports(t *testing.T) {
 	s := newApplyShell(t)
 	s.apply(shopFile, "--dry-run", exitOK, "+ topic orders\n    partitions: 2\n    retention.ms: 30d")
@@ -95,7 +115,7 @@ func TestApplyIsIdempotentAndExports(t *testing.T) {
 	exported := s.mustRun("", "export")
 	s.apply(exported, pruneAll, exitOK, "no changes")
 	s.apply(s.mustRun("", "export", "-o", "json"), pruneAll, exitOK, "no changes")
-	s.mustRun("", "quota", "set", "--client-id", "*", "request_percentage=1")
+	s.setQuotaOfAsterisk()
 	s.expect("export", exitOK, "the quota of client-id=* is omitted")
 
 	rotated := s.withEnv("SHOP_PASSWORD=hunter3")

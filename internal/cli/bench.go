@@ -130,17 +130,16 @@ func (c *cli) ensureBenchTopic(
 	if err != nil {
 		return name, discard, err
 	}
-	created, err := cl.kadm.CreateTopic(ctx, o.partitions, o.replication, settings, name)
-	if err != nil {
-		return name, discard, admin.TranslateError(err, name, created.ErrMessage)
+	spec := admin.CreateTopicOptions{Partitions: o.partitions, Replication: o.replication, Configs: settings}
+	if _, err := cl.admin.CreateTopics(ctx, []string{name}, spec); err != nil {
+		return name, discard, err
 	}
-	cl.admin.AwaitPropagation(ctx) // until every live broker knows the topic
 	if o.topic == "" {
 		discard = func() error {
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.timeout)
 			defer cancel()
-			deleted, err := cl.kadm.DeleteTopic(ctx, name)
-			return admin.TranslateError(err, name, deleted.ErrMessage)
+			_, err := cl.admin.DeleteTopics(ctx, []string{name}, admin.DeleteTopicOptions{})
+			return err
 		}
 	}
 	return name, discard, nil
@@ -224,7 +223,7 @@ func (c *cli) newBenchmark(ctx context.Context, cl *client, o benchOptions, topi
 	b.cluster.Dial = cl.connector.DialAndLogin
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
-	detail, err := cl.awaitTopic(ctx, topic, c.timeout)
+	detail, err := cl.admin.AwaitLeaders(ctx, topic)
 	if err != nil {
 		return b, err
 	}

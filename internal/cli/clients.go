@@ -184,12 +184,12 @@ client_source_port.`,
 				IntervalMs: strconv.FormatInt(interval.Milliseconds(), 10),
 				Match:      strings.Join(match, ","),
 			}
-			changes := []configChange{
-				{key: "metrics", value: subscription.Metrics, op: opSet},
-				{key: "interval.ms", value: subscription.IntervalMs, op: opSet},
-				{key: "match", value: subscription.Match, op: opSet},
+			changes := []admin.ConfigChange{
+				{Key: "metrics", Value: subscription.Metrics},
+				{Key: "interval.ms", Value: subscription.IntervalMs},
+				{Key: "match", Value: subscription.Match},
 			}
-			if err := cl.alterConfigs(ctx, kmsg.ConfigResourceTypeClientMetrics, args, changes); err != nil {
+			if err := cl.admin.AlterConfigs(ctx, kmsg.ConfigResourceTypeClientMetrics, args, changes); err != nil {
 				return err
 			}
 			return c.print(subscription, func(w io.Writer) { fmt.Fprintln(w, "saved subscription", args[0]) })
@@ -246,12 +246,12 @@ func newClientUnsubscribe(c *cli) *cobra.Command {
 				}
 			}
 			// A subscription exists only as long as it has configs.
-			changes := []configChange{
-				{key: "metrics", op: opDelete},
-				{key: "interval.ms", op: opDelete},
-				{key: "match", op: opDelete},
+			changes := []admin.ConfigChange{
+				{Key: "metrics", Op: admin.ConfigDelete},
+				{Key: "interval.ms", Op: admin.ConfigDelete},
+				{Key: "match", Op: admin.ConfigDelete},
 			}
-			if err := cl.alterConfigs(ctx, kmsg.ConfigResourceTypeClientMetrics, args, changes); err != nil {
+			if err := cl.admin.AlterConfigs(ctx, kmsg.ConfigResourceTypeClientMetrics, args, changes); err != nil {
 				return err
 			}
 			return c.print(subscriptions[i], func(w io.Writer) { fmt.Fprintln(w, "deleted subscription", args[0]) })

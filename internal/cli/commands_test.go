@@ -52,7 +52,7 @@ func TestTopicResultsFollowArgumentOrder(t *testing.T) {
 		names = append(names, topic+string(c))
 		t.Cleanup(func() { s.deleteTopic(topic + string(c)) })
 	}
-	var created []createdTopic
+	var created []admin.CreatedTopic
 	err := json.Unmarshal([]byte(s.mustRun("", append([]string{"topic", "create", "-o", "json"}, names...)...)),
 		&created)
 	if err != nil {

@@ -1,8 +1,6 @@
 package cli
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -13,7 +11,6 @@ import (
 
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/kit/humanize"
-	"github.com/moldau/moldau/internal/kit/units"
 )
 
 // resourceTypes maps the TYPE argument to a config resource type.
@@ -27,45 +24,30 @@ var resourceTypes = map[string]kmsg.ConfigResourceType{
 
 const resourceTopic = kmsg.ConfigResourceTypeTopic
 
-// configOp is an IncrementalAlterConfigs operation (KIP-339).
-type configOp = kmsg.IncrementalAlterConfigOp
-
-const (
-	opSet      = kmsg.IncrementalAlterConfigOpSet
-	opDelete   = kmsg.IncrementalAlterConfigOpDelete
-	opAppend   = kmsg.IncrementalAlterConfigOpAppend
-	opSubtract = kmsg.IncrementalAlterConfigOpSubtract
-)
-
-type configChange struct {
-	key, value string
-	op         configOp
-}
-
 // parseConfigChange parses key=value, key+=value (append to a list) or key-=value (remove from a
 // list).
-func parseConfigChange(s string) (configChange, error) {
+func parseConfigChange(s string) (admin.ConfigChange, error) {
 	key, value, ok := strings.Cut(s, "=")
-	change := configChange{key: key, value: value, op: opSet}
+	change := admin.ConfigChange{Key: key, Value: value}
 	if k, found := strings.CutSuffix(key, "+"); found {
-		change.key = k
-		change.op = opAppend
+		change.Key = k
+		change.Op = admin.ConfigAppend
 	} else if k, found := strings.CutSuffix(key, "-"); found {
-		change.key = k
-		change.op = opSubtract
+		change.Key = k
+		change.Op = admin.ConfigSubtract
 	}
-	if !ok || change.key == "" {
-		return configChange{}, usagef("%q is not of the form key=value, key+=value or key-=value", s)
+	if !ok || change.Key == "" {
+		return admin.ConfigChange{}, usagef("%q is not of the form key=value, key+=value or key-=value", s)
 	}
 	var err error
-	if change.value, err = units.KindOf(change.key).Expand(value); err != nil {
-		return change, usagef("%s: %v", change.key, err)
+	if change.Value, err = admin.ParseConfigValue(change.Key, value); err != nil {
+		return change, &usageError{err}
 	}
 	return change, nil
 }
 
-func parseConfigChanges(sets, deletes []string) ([]configChange, error) {
-	var changes []configChange
+func parseConfigChanges(sets, deletes []string) ([]admin.ConfigChange, error) {
+	var changes []admin.ConfigChange
 	for _, s := range sets {
 		change, err := parseConfigChange(s)
 		if err != nil {
@@ -74,7 +56,7 @@ func parseConfigChanges(sets, deletes []string) ([]configChange, error) {
 		changes = append(changes, change)
 	}
 	for _, key := range deletes {
-		changes = append(changes, configChange{key: key, op: opDelete})
+		changes = append(changes, admin.ConfigChange{Key: key, Op: admin.ConfigDelete})
 	}
 	return changes, nil
 }
@@ -205,7 +187,7 @@ is its ID; omit it to change all brokers.`,
 			if err := c.confirmConfigChanges(cmd.Context(), cl, yes, kind, []string{name}, changes); err != nil {
 				return err
 			}
-			if err := cl.alterConfigs(cmd.Context(), kind, []string{name}, changes); err != nil {
+			if err := cl.admin.AlterConfigs(cmd.Context(), kind, []string{name}, changes); err != nil {
 				return err
 			}
 			return c.print(map[string]any{"type": args[0], "name": name, "changed": len(changes)}, func(w io.Writer) {
@@ -224,59 +206,6 @@ is its ID; omit it to change all brokers.`,
 	yes.addFlag(cmd)
 	cmd.Flags().StringArrayVar(&deletes, "delete", nil, "config key to reset to its default (repeatable)")
 	return cmd
-}
-
-// alterConfigs applies the same changes to each named resource.
-func (cl *client) alterConfigs(
-	ctx context.Context, kind kmsg.ConfigResourceType, names []string, changes []configChange,
-) error {
-	if err := cl.validateDeletedKeys(ctx, kind, names[0], changes); err != nil {
-		return err
-	}
-	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
-	for _, name := range names {
-		resource := kmsg.NewIncrementalAlterConfigsRequestResource()
-		resource.ResourceType, resource.ResourceName = kind, name
-		for _, change := range changes {
-			entry := kmsg.NewIncrementalAlterConfigsRequestResourceConfig()
-			entry.Name, entry.Op = change.key, change.op
-			if change.op != opDelete {
-				entry.Value = kmsg.StringPtr(change.value)
-			}
-			resource.Configs = append(resource.Configs, entry)
-		}
-		req.Resources = append(req.Resources, resource)
-	}
-	resp, err := req.RequestWith(ctx, cl.Client)
-	if err != nil {
-		return admin.TranslateFor(err, names[0])
-	}
-	cl.admin.AwaitPropagation(ctx) // until every live broker has applied the change
-	var errs []error
-	for _, r := range resp.Resources {
-		errs = append(errs, admin.TranslateConfigError(r.ErrorCode, r.ErrorMessage, kind, r.ResourceName))
-	}
-	return errors.Join(errs...)
-}
-
-// validateDeletedKeys returns an error if changes deletes a key that is not a topic config. Brokers
-// ignore such a deletion, so a misspelled key would appear to succeed. Other resource types are not
-// checked, because brokers do not list all of their keys.
-func (cl *client) validateDeletedKeys(
-	ctx context.Context, kind kmsg.ConfigResourceType, name string, changes []configChange,
-) error {
-	var deleted []string
-	for _, change := range changes {
-		if change.op == opDelete {
-			deleted = append(deleted, change.key)
-		}
-	}
-	if kind != resourceTopic || deleted == nil {
-		return nil
-	}
-	// DescribeConfigs fails if the topic lacks one of the requested keys.
-	_, err := cl.admin.DescribeConfigs(ctx, kind, name, deleted, true /* withDefaults */)
-	return err
 }
 
 func writeConfigs(w io.Writer, configs []admin.ConfigEntry) {

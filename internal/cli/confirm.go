@@ -2,7 +2,6 @@ package cli
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,7 +13,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/client/admin"
-	"github.com/moldau/moldau/internal/client/apply"
 )
 
 // confirmation holds the flag of a command that asks before it acts.
@@ -71,32 +69,12 @@ func (c *cli) canAsk(flag confirmation) bool { return !flag.isGiven && isTermina
 // retention.
 func (c *cli) confirmConfigChanges(
 	ctx context.Context, cl *client, flag confirmation,
-	kind kmsg.ConfigResourceType, names []string, changes []configChange,
+	kind kmsg.ConfigResourceType, names []string, changes []admin.ConfigChange,
 ) error {
 	if !c.canAsk(flag) {
 		return nil
 	}
-	var risks []string
-	for _, name := range names {
-		current := map[string]string{}
-		// After an error the values are unknown, so that any limit counts as a lower one.
-		entries, _ := cl.admin.DescribeConfigs(ctx, kind, name, nil /* keys */, true /* withDefaults */)
-		for _, e := range entries {
-			if e.Value != nil {
-				current[e.Key] = *e.Value
-			}
-		}
-		for _, change := range changes {
-			value := &change.value
-			if change.op == opDelete {
-				value = nil
-			}
-			risk := apply.DescribeDataLoss(change.key, current[change.key], value)
-			if risk != "" && change.op != opSubtract {
-				risks = append(risks, cmp.Or(name, "all brokers")+": "+risk)
-			}
-		}
-	}
+	risks := cl.admin.FindDataLoss(ctx, kind, names, changes)
 	if len(risks) == 0 {
 		return nil
 	}

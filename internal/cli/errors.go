@@ -19,6 +19,14 @@ func usagef(format string, args ...any) error {
 	return &usageError{fmt.Errorf(format, args...)}
 }
 
+// asUsageError marks an error that an argument has caused. It returns nil for nil.
+func asUsageError(err error) error {
+	if err == nil {
+		return nil
+	}
+	return &usageError{err}
+}
+
 // withLocation prefixes err with a location such as "file:line" and preserves its hint.
 func withLocation(location string, err error) error {
 	// An admin.Error is a message for the user with an optional hint on how to fix the problem.

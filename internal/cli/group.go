@@ -5,12 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"slices"
 	"strconv"
 
 	"github.com/spf13/cobra"
-	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/kit/humanize"
@@ -196,25 +194,16 @@ func existingGroups(ctx context.Context, cl *client, names []string) ([]string, 
 }
 
 func (c *cli) deleteGroups(ctx context.Context, cl *client, names []string) error {
-	responses, err := cl.kadm.DeleteGroups(ctx, names...)
-	if err != nil {
-		return admin.Translate(err)
+	deleted, err := cl.admin.DeleteGroups(ctx, names)
+	if deleted == nil {
+		return err
 	}
-	deleted := []string{}
-	var errs []error
-	for _, r := range responses.Sorted() {
-		if r.Err != nil {
-			errs = append(errs, admin.GroupError(r.Group, r.Err))
-			continue
-		}
-		deleted = append(deleted, r.Group)
-	}
-	err = c.print(deleted, func(w io.Writer) {
+	printErr := c.print(deleted, func(w io.Writer) {
 		for _, name := range deleted {
 			fmt.Fprintln(w, printable(name), "deleted")
 		}
 	})
-	return errors.Join(append(errs, err)...)
+	return errors.Join(err, printErr)
 }
 
 // deleteOffsets deletes the groups' committed offsets for the given topics.
@@ -222,45 +211,9 @@ func (c *cli) deleteOffsets(ctx context.Context, cl *client, groups, topics []st
 	var errs []error
 	deleted := []admin.GroupOffset{}
 	for _, name := range groups {
-		if cl.admin.IsShareGroup(ctx, name) {
-			offsets, err := cl.admin.DeleteShareOffsets(ctx, name, topics)
-			deleted = append(deleted, offsets...)
-			errs = append(errs, err)
-			continue
-		}
-		committed, err := cl.admin.FetchCommittedOffsets(ctx, name)
-		if err != nil {
-			errs = append(errs, err)
-			continue
-		}
-		var partitions kadm.TopicsSet
-		for _, topic := range topics {
-			if len(committed[topic]) == 0 {
-				errs = append(errs, admin.NoOffsetsForTopic(name, topic))
-			}
-			for p := range committed[topic] {
-				partitions.Add(topic, p)
-			}
-		}
-		responses, err := cl.kadm.DeleteOffsets(ctx, name, partitions)
-		if err != nil {
-			errs = append(errs, admin.GroupError(name, err))
-			continue
-		}
-		for _, topic := range slices.Sorted(maps.Keys(partitions)) {
-			for _, p := range slices.Sorted(maps.Keys(partitions[topic])) {
-				if err := responses[topic][p]; err != nil {
-					errs = append(errs, admin.GroupError(name, admin.TranslateFor(err, topic)))
-					continue
-				}
-				deleted = append(deleted, admin.GroupOffset{
-					Group:     name,
-					Topic:     topic,
-					Partition: p,
-					Offset:    committed[topic][p],
-				})
-			}
-		}
+		offsets, err := cl.admin.DeleteOffsets(ctx, name, topics)
+		deleted = append(deleted, offsets...)
+		errs = append(errs, err)
 	}
 	err := c.print(deleted, func(w io.Writer) {
 		for _, o := range deleted {

@@ -78,11 +78,8 @@ For an IP address:
   moldau quota set --default-ip connection_creation_rate=100`,
 		Args: argsBetween(1, unlimitedArgs),
 	}, func(ctx context.Context, entity admin.QuotaEntity, args []string) error {
-		// A quota names the bare user. One for "User:alice" would be accepted, but apply to nobody.
-		if user := entity["user"]; user != nil {
-			if err := checkUserName(*user); err != nil {
-				return err
-			}
+		if err := entity.Check(); err != nil {
+			return asUsageError(err)
 		}
 		values := map[string]float64{}
 		for _, arg := range args {
@@ -170,30 +167,12 @@ func newQuotaDelete(c *cli) *cobra.Command {
 			return err
 		}
 		defer cl.Close()
-		found, err := cl.admin.ListQuotas(ctx, entity, true /* exact */)
+		deleted, err := cl.admin.DeleteQuotas(ctx, entity, keys)
 		if err != nil {
 			return err
 		}
-		const hint = "list quotas with: moldau quota list"
-		if len(found) == 0 {
-			return &admin.Error{Message: fmt.Sprintf("%s has no quotas", entity), Hint: hint}
-		}
-		if len(keys) == 0 {
-			keys = slices.Sorted(maps.Keys(found[0].Values))
-		}
-		deleted := admin.Quotas{Entity: entity, Values: map[string]float64{}}
-		for _, key := range keys {
-			var set bool
-			deleted.Values[key], set = found[0].Values[key]
-			if !set {
-				return &admin.Error{Message: fmt.Sprintf("%s has no quota %s", entity, key), Hint: hint}
-			}
-		}
-		if err := cl.admin.AlterQuotas(ctx, entity, nil /* values */, keys); err != nil {
-			return err
-		}
 		return c.print(deleted, func(w io.Writer) {
-			fmt.Fprintf(w, "deleted %s for %s\n", strings.Join(keys, ", "), entity)
+			fmt.Fprintf(w, "deleted %s for %s\n", strings.Join(slices.Sorted(maps.Keys(deleted.Values)), ", "), entity)
 		})
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -165,11 +166,9 @@ func TestDeletionByIDSparesARecreatedTopic(t *testing.T) {
 	s.do("topic delete kept")
 	s.do("topic create kept")
 
-	results, err := admin.NewClient(client).DeleteTopicsByID(t.Context(), listed)
-	s.check(err)
-	s.check(results["gone"].Err)
-	if err := results["kept"].Err; !errors.Is(err, kerr.UnknownTopicOrPartition) {
-		t.Errorf("the result for the recreated topic is %v", err)
+	deleted, err := admin.NewClient(client).DeleteTopicsByID(t.Context(), listed, admin.DeleteTopicOptions{})
+	if !slices.Equal(deleted, []string{"gone"}) || !errors.Is(err, kerr.UnknownTopicOrPartition) {
+		t.Errorf("deleted %v, with the error %v", deleted, err)
 	}
 	s.do("topic describe kept")
 }

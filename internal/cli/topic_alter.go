@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 
@@ -81,7 +80,7 @@ func (c *cli) alterTopics(ctx context.Context, o topicAlterOptions, hasFlag func
 		return err
 	}
 	defer cl.Close()
-	names, err := c.topicsToAlter(ctx, cl, o)
+	names, err := c.topicsToAlter(ctx, cl, o, changes)
 	if err != nil {
 		return err
 	}
@@ -97,12 +96,12 @@ func (c *cli) alterTopics(ctx context.Context, o topicAlterOptions, hasFlag func
 		}
 	}
 	if len(changes) > 0 {
-		if err := cl.alterConfigs(ctx, resourceTopic, names, changes); err != nil {
+		if err := cl.admin.AlterConfigs(ctx, resourceTopic, names, changes); err != nil {
 			return err
 		}
 	}
 	if hasFlag("partitions") {
-		if err := cl.setPartitions(ctx, o.partitions, names); err != nil {
+		if err := cl.admin.AddPartitions(ctx, names, o.partitions); err != nil {
 			return err
 		}
 	}
@@ -114,12 +113,18 @@ func (c *cli) alterTopics(ctx context.Context, o topicAlterOptions, hasFlag func
 }
 
 // topicsToAlter returns the selected topics, after the user has agreed to those that a pattern selects.
-func (c *cli) topicsToAlter(ctx context.Context, cl *client, o topicAlterOptions) ([]string, error) {
+func (c *cli) topicsToAlter(
+	ctx context.Context, cl *client, o topicAlterOptions, changes []admin.ConfigChange,
+) ([]string, error) {
 	names, err := cl.selectTopics(ctx, &o.topics)
-	if err == nil && o.topics.isRegex && !o.moves.dryRun {
-		err = c.askToProceed(ctx, o.yes, "alter "+humanize.Plural(int64(len(names)), "topic"), listNames(names))
+	if err != nil || !o.topics.isRegex || o.moves.dryRun {
+		return names, err
 	}
-	return names, err
+	preview := func(w io.Writer) {
+		listNames(names)(w)
+		listNames(cl.admin.FindDataLoss(ctx, resourceTopic, names, changes))(w)
+	}
+	return names, c.askToProceed(ctx, o.yes, "alter "+humanize.Plural(int64(len(names)), "topic"), preview)
 }
 
 func (c *cli) changeReplicationFactor(ctx context.Context, o topicAlterOptions) error {
@@ -128,24 +133,10 @@ func (c *cli) changeReplicationFactor(ctx context.Context, o topicAlterOptions) 
 	}
 	// moveReplicas connects, gets the plan from the function, prints it and applies it.
 	return c.moveReplicas(ctx, o.moves, func(cl *client) (*admin.Plan, error) {
-		names, err := c.topicsToAlter(ctx, cl, o)
+		names, err := c.topicsToAlter(ctx, cl, o, nil /* changes */)
 		if err != nil {
 			return nil, err
 		}
 		return cl.admin.PlanReplicationFactor(ctx, names, o.factor)
 	})
-}
-
-func (cl *client) setPartitions(ctx context.Context, n int, topics []string) error {
-	responses, err := cl.kadm.UpdatePartitions(ctx, n, topics...)
-	if err != nil {
-		return admin.TranslateFor(err, topics[0])
-	}
-	// Wait until every live broker knows the partitions, because the next command may ask any.
-	cl.admin.AwaitPropagation(ctx)
-	var errs []error
-	for _, r := range responses.Sorted() {
-		errs = append(errs, admin.TranslateError(r.Err, r.Topic, r.ErrMessage))
-	}
-	return errors.Join(errs...)
 }

@@ -6,22 +6,20 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"slices"
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/kit/humanize"
-	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // topicDeleteOptions are the flags of `topic delete`.
 type topicDeleteOptions struct {
-	topics                     selection    // the arguments: names or, with --regex, patterns
-	yes                        confirmation // --yes, which skips the question before the deletion
-	ifExists, internal, dryRun bool
+	admin.DeleteTopicOptions
+	topics selection    // the arguments: names or, with --regex, patterns
+	yes    confirmation // --yes, which skips the question before the deletion
+	dryRun bool
 }
 
 func newTopicDelete(c *cli) *cobra.Command {
@@ -43,18 +41,14 @@ Without a terminal, a pattern needs --yes.`,
 			if err := o.topics.parseTopics(args); err != nil {
 				return err
 			}
-			if i := slices.IndexFunc(args, ident.IsInternalTopic); i >= 0 && !o.internal {
-				return &admin.Error{
-					Message: fmt.Sprintf("no topics were deleted: %s is an internal topic that stores the state of "+
-						"all groups or transactions", args[i]),
-					Hint: "use --internal to delete it anyway; that state will be lost",
-				}
+			if err := o.Check(args); err != nil { // before a question or a dry run
+				return err
 			}
 			return c.runTopicDelete(cmd.Context(), o)
 		},
 	}
-	cmd.Flags().BoolVar(&o.ifExists, "if-exists", false, "do not fail if a topic does not exist, or none matches")
-	cmd.Flags().BoolVar(&o.internal, "internal", false,
+	cmd.Flags().BoolVar(&o.IfExists, "if-exists", false, "do not fail if a topic does not exist, or none matches")
+	cmd.Flags().BoolVar(&o.Internal, "internal", false,
 		"allow deleting internal topics by name, which discards all group or transaction state")
 	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "list the topics and delete nothing")
 	o.topics.addFlag(cmd)
@@ -72,11 +66,7 @@ func (c *cli) runTopicDelete(ctx context.Context, o topicDeleteOptions) error {
 		if err := c.confirmNamedTopics(ctx, cl, o); err != nil {
 			return err
 		}
-		responses, err := cl.kadm.DeleteTopics(ctx, o.topics.args...)
-		if err != nil {
-			return admin.TranslateFor(err, o.topics.args[0])
-		}
-		return c.reportDeletions(ctx, cl, inRequestOrder(responses, o.topics.args), o.ifExists)
+		return c.reportDeletions(cl.admin.DeleteTopics(ctx, o.topics.args, o.DeleteTopicOptions))
 	}
 	details, err := cl.kadm.ListTopicsWithInternal(ctx)
 	if err != nil {
@@ -90,25 +80,20 @@ func (c *cli) runTopicDelete(ctx context.Context, o topicDeleteOptions) error {
 	names := append([]string{}, details.Names()...) // not nil, so that the JSON has a list
 	preview := func(w io.Writer) { writeTopicList(w, cl.summarizeTopics(ctx, details)) }
 	switch {
-	case len(names) == 0 && !o.ifExists:
+	case len(names) == 0 && !o.IfExists:
 		return o.topics.noMatch("topic")
-	case o.dryRun && !o.ifExists:
+	case o.dryRun && !o.IfExists:
 		return errors.Join(c.printDryRun("deleted", names, preview), o.topics.checkNamesExist("topic", names))
 	case o.dryRun:
 		return c.printDryRun("deleted", names, preview)
 	case len(names) == 0:
-		return c.printDeletedTopics(names)
+		return c.reportDeletions(names, nil /* err */)
 	}
 	if err := c.askToProceed(ctx, o.yes, deleteTopicsAction(details), preview); err != nil {
 		return err
 	}
 	// Only the topics that were shown are deleted, even if more match by now or one was recreated.
-	// DeleteTopicsByID reports UNKNOWN_TOPIC_ID as UNKNOWN_TOPIC_OR_PARTITION.
-	responses, err := cl.admin.DeleteTopicsByID(ctx, details)
-	if err != nil {
-		return admin.TranslateFor(err, names[0])
-	}
-	return c.reportDeletions(ctx, cl, inRequestOrder(responses, names), true /* ifExists */)
+	return c.reportDeletions(cl.admin.DeleteTopicsByID(ctx, details, admin.DeleteTopicOptions{IfExists: true}))
 }
 
 // confirmNamedTopics asks on a terminal, unless none of the topics exists.
@@ -132,36 +117,15 @@ func deleteTopicsAction(topics kadm.TopicDetails) string {
 	return "delete " + humanize.Plural(int64(len(topics)), "topic") + " with all records"
 }
 
-// reportDeletions waits until the brokers know of the deletions, prints them, and returns the failures.
-func (c *cli) reportDeletions(
-	ctx context.Context, cl *client, responses []kadm.DeleteTopicResponse, ifExists bool,
-) error {
-	cl.admin.AwaitPropagation(ctx)
-	deleted := []string{}
-	var errs []error
-	for _, r := range responses {
-		switch {
-		case r.Err == nil:
-			deleted = append(deleted, r.Topic)
-		case ifExists && errors.Is(r.Err, kerr.UnknownTopicOrPartition):
-		case errors.Is(r.Err, kerr.UnknownTopicOrPartition):
-			errs = append(errs, &admin.Error{
-				Message: fmt.Sprintf("topic %s does not exist (%s)", r.Topic, kerr.UnknownTopicOrPartition.Message),
-				Hint:    "list topics with: moldau topic list (use --if-exists to ignore this error)",
-				Err:     r.Err,
-			})
-		default:
-			errs = append(errs, admin.TranslateError(r.Err, r.Topic, r.ErrMessage))
-		}
+// reportDeletions prints the deleted topics, unless the whole request has failed, and returns err.
+func (c *cli) reportDeletions(deleted []string, err error) error {
+	if deleted == nil {
+		return err
 	}
-	err := c.printDeletedTopics(deleted)
-	return errors.Join(append(errs, err)...)
-}
-
-func (c *cli) printDeletedTopics(names []string) error {
-	return c.print(map[string][]string{"deleted": names}, func(w io.Writer) {
-		for _, name := range names {
+	printErr := c.print(map[string][]string{"deleted": deleted}, func(w io.Writer) {
+		for _, name := range deleted {
 			fmt.Fprintf(w, "%s deleted\n", name)
 		}
 	})
+	return errors.Join(err, printErr)
 }

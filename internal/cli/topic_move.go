@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -55,18 +54,19 @@ replica's current directory.`,
 			case cmd.Flags().Changed("log-dir"):
 				move := admin.DirMove{Topic: args[0], Partitions: partitions, Broker: o.broker, Dir: o.logDir}
 				return c.moveBetweenDirs(cmd.Context(), move, o.moves.dryRun)
-			case len(slices.Compact(slices.Sorted(slices.Values(o.replicas)))) < len(o.replicas):
-				return usagef("--replicas names a broker twice")
 			}
-			// moveReplicas connects, gets the plan from the function, prints it and applies it.
+			move := admin.MoveRequest{
+				Topic:      args[0],
+				Partitions: partitions,
+				Replicas:   o.replicas,
+				Leader:     o.leader,
+				Force:      o.force,
+			}
+			if err := move.Check(); err != nil {
+				return asUsageError(err)
+			}
 			return c.moveReplicas(cmd.Context(), o.moves, func(cl *client) (*admin.Plan, error) {
-				return cl.admin.PlanMove(cmd.Context(), admin.MoveRequest{
-					Topic:      args[0],
-					Partitions: partitions,
-					Replicas:   o.replicas,
-					Leader:     o.leader,
-					Force:      o.force,
-				})
+				return cl.admin.PlanMove(cmd.Context(), move)
 			})
 		},
 	}

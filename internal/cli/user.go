@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -27,15 +26,11 @@ func newUser(c *cli) *cobra.Command {
 		newUserCreate(c), newUserSetPassword(c), newUserList(c), newUserDelete(c))
 }
 
-// The range of SCRAM hash iterations that Kafka accepts. The minimum is also the default.
-const iterationsMin, iterationsMax = 4096, 16384
-
 // passwordOptions are the flags of the commands that set a password.
 type passwordOptions struct {
+	admin.PasswordOptions
 	password, file string
 	generate       bool
-	mechanisms     []string
-	iterations     int32
 }
 
 const passwordHelp = `
@@ -68,78 +63,61 @@ The change fails if a node's JAAS configuration has another password for the use
 
 // withPasswordFlags completes a command that creates a user or changes an existing one.
 func withPasswordFlags(c *cli, create bool, cmd *cobra.Command) *cobra.Command {
-	var o passwordOptions
+	o := passwordOptions{PasswordOptions: admin.PasswordOptions{Create: create}}
 	cmd.Args = argsBetween(1, 1)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		// An existing user may have a name that starts with "User:", and must be able to change its
-		// password.
 		if err := checkUserName(args[0]); err != nil && create {
 			return err
 		}
 		isPasswordEmpty := cmd.Flags().Changed("password") && o.password == ""
 		isFileNameEmpty := cmd.Flags().Changed("password-file") && o.file == ""
+		isInRange := o.Iterations >= admin.IterationsMin && o.Iterations <= admin.IterationsMax
 		switch {
-		case cmd.Flags().Changed("iterations") && (o.iterations < iterationsMin || o.iterations > iterationsMax):
-			return usagef("--iterations must be between %d and %d", iterationsMin, iterationsMax)
+		case cmd.Flags().Changed("iterations") && !isInRange:
+			return usagef("--iterations must be between %d and %d", admin.IterationsMin, admin.IterationsMax)
 		case isPasswordEmpty || isFileNameEmpty:
 			return usagef("the value of the password flag is empty")
 		}
-		return c.setPassword(cmd.Context(), args[0], create, o)
+		return c.setPassword(cmd.Context(), args[0], o)
 	}
 	f := cmd.Flags()
 	f.StringVar(&o.file, "password-file", "", "read the password from the first line of this file")
 	f.BoolVar(&o.generate, "generate", false, "generate a random password and print it")
 	f.StringVar(&o.password, "password", "", "the password; other users of this machine can see it in the process list")
-	f.Var(newEnumListFlag(&o.mechanisms, config.ScramSHA256, config.ScramSHA512), "mechanism",
+	f.Var(newEnumListFlag(&o.Mechanisms, config.ScramSHA256, config.ScramSHA512), "mechanism",
 		"SCRAM-SHA-256, SCRAM-SHA-512 or both")
-	f.Int32Var(&o.iterations, "iterations", 0, "hash iterations, from 4096 (the default for a new credential) to 16384")
+	f.Int32Var(&o.Iterations, "iterations", 0, "hash iterations, from 4096 (the default for a new credential) to 16384")
 	cmd.MarkFlagsMutuallyExclusive("password", "password-file", "generate")
 	return cmd
 }
 
-// checkUserName rejects a principal in the place of a user name. The brokers would accept it, but it
-// would not apply to that principal.
-func checkUserName(name string) error {
-	if bare, ok := strings.CutPrefix(name, "User:"); ok {
-		return usagef("%s is a principal; the name of the user is %s", name, bare)
-	}
-	return nil
-}
+// checkUserName is admin.CheckUserName for an argument.
+func checkUserName(name string) error { return asUsageError(admin.CheckUserName(name)) }
 
-func (c *cli) setPassword(ctx context.Context, name string, create bool, o passwordOptions) error {
+func (c *cli) setPassword(ctx context.Context, name string, o passwordOptions) error {
 	cl, err := c.connect(ctx)
 	if err != nil {
 		return err
 	}
 	defer cl.Close()
-	before, err := cl.admin.DescribeUser(ctx, name)
-	switch {
-	case create && err == nil:
-		return &admin.Error{
-			Message: fmt.Sprintf("user %s already exists", name),
-			Hint:    "change its password with: moldau user set-password " + name,
-		}
-	case create && errors.Is(err, admin.ErrUnknownUser):
-		before = admin.User{Name: name}
-	case err != nil:
-		return err
+	var password string
+	getPassword := func() (_ string, err error) {
+		password, err = c.newPassword(ctx, o)
+		return password, err
 	}
-	password, err := c.newPassword(ctx, o)
+	user, err := cl.admin.SetPassword(ctx, name, getPassword, o.PasswordOptions)
 	if err != nil {
 		return err
 	}
 	result := struct {
 		admin.User
 		Password string `json:"password,omitempty"` // only if it was generated
-	}{User: admin.User{Name: name, Credentials: o.credentials(before.Credentials)}}
-	if err := cl.admin.ReplaceCredentials(ctx, before, result.Credentials, password); err != nil {
-		return err
-	}
+	}{User: user}
 	if o.generate {
 		result.Password = password
 	}
 	return c.print(result, func(w io.Writer) {
-		if create {
+		if o.Create {
 			fmt.Fprintln(w, "created user", name)
 		} else {
 			fmt.Fprintln(w, "changed the password of user", name)
@@ -148,26 +126,6 @@ func (c *cli) setPassword(ctx context.Context, name string, create bool, o passw
 			fmt.Fprintln(w, "password:", password)
 		}
 	})
-}
-
-// credentials returns the credentials that replace the existing ones.
-func (o passwordOptions) credentials(existing []admin.Credential) (credentials []admin.Credential) {
-	for _, mechanism := range []string{config.ScramSHA256, config.ScramSHA512} {
-		at := slices.IndexFunc(existing, func(c admin.Credential) bool { return c.Mechanism == mechanism })
-		wanted := slices.Contains(o.mechanisms, mechanism)
-		if len(o.mechanisms) == 0 { // a user keeps its mechanisms, and a new one gets both
-			wanted = at >= 0 || len(existing) == 0
-		}
-		if !wanted {
-			continue
-		}
-		c := admin.Credential{Mechanism: mechanism, Iterations: max(o.iterations, iterationsMin)}
-		if at >= 0 && o.iterations == 0 { // without --iterations, a credential keeps its count
-			c.Iterations = existing[at].Iterations
-		}
-		credentials = append(credentials, c)
-	}
-	return credentials
 }
 
 // newPassword returns the password from the source that the flags select.
@@ -267,11 +225,7 @@ authenticated until connections.max.reauth.ms has passed.`,
 		RunE: c.withClient(func(ctx context.Context, cl *client, names []string) error {
 			deleted, errs := []string{}, []error{}
 			for _, name := range names {
-				user, err := cl.admin.DescribeUser(ctx, name)
-				if err == nil {
-					// A user without credentials no longer exists.
-					err = cl.admin.ReplaceCredentials(ctx, user, nil /* credentials */, "" /* password */)
-				}
+				err := cl.admin.DeleteUser(ctx, name)
 				errs = append(errs, err)
 				if err == nil {
 					deleted = append(deleted, name)

@@ -27,6 +27,7 @@ func checkSource(s *source, report reporter) {
 		return
 	}
 	checkConcurrency(s, report)
+	checkChanges(s, report)
 	if !within(s.dir, []string{"test"}) { // the test harness caches what it builds
 		checkVariables(s, report)
 	}
@@ -100,6 +101,36 @@ func checkConcurrency(s *source, report reporter) {
 				report(n.Pos(),
 					"channel in core, proto or store: these layers are synchronous, and internal/node schedules their calls")
 			}
+		}
+		return true
+	})
+}
+
+// frontEndDirs may change a cluster only through the packages of internal/client.
+var frontEndDirs = []string{"internal/cli", "internal/client/console"}
+
+// changingVerb matches the methods of kadm and the requests of kmsg that change a cluster.
+var changingVerb = regexp.MustCompile(`^(New(Ptr)?)?(Incremental)?(Alter|Create|Delete|Elect|Update|Commit)`)
+
+// checkChanges rejects a front end's own request for a change, which would bypass the safety rules.
+func checkChanges(s *source, report reporter) {
+	if !within(s.dir, frontEndDirs) {
+		return
+	}
+	const why = "%s changes the cluster: call package admin, so that all front ends refuse the same changes"
+	s.uses("github.com/twmb/franz-go/pkg/kmsg", func(at token.Pos, name string) {
+		if changingVerb.MatchString(name) && strings.HasSuffix(name, "Request") {
+			report(at, why, name)
+		}
+	})
+	ast.Inspect(s.file, func(n ast.Node) bool {
+		method, ok := n.(*ast.SelectorExpr)
+		if !ok {
+			return true
+		}
+		field, ok := method.X.(*ast.SelectorExpr)
+		if ok && strings.EqualFold(field.Sel.Name, "kadm") && changingVerb.MatchString(method.Sel.Name) {
+			report(method.Pos(), why, method.Sel.Name)
 		}
 		return true
 	})
@@ -245,6 +276,9 @@ func TestCheckSource(t *testing.T) {
 		{"internal/node/api/x.go", "type TopicHelper struct{}", "too vague"},
 		{"internal/node/api/x.go", "type LogManager struct{}", ""},
 		{"internal/cli/x.go", "func f() { go f() }", ""},
+		{"internal/cli/x.go", "func f() { cl.kadm.DeleteTopics(); cl.kadm.ListTopics() }", "DeleteTopics changes the cluster"},
+		{"internal/cli/x.go", `import "github.com/twmb/franz-go/pkg/kmsg"; var r = kmsg.NewPtrCreateTopicsRequest()`,
+			"changes the cluster"},
 		{"internal/node/api/x_test.go", `import "time"; func f() { time.Sleep(1) }`, "time.Sleep in a test"},
 	} {
 		s, err := parse(c.path, []byte("package x; "+c.text))

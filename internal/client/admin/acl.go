@@ -74,9 +74,19 @@ func (cl *Client) ListACLs(ctx context.Context) ([]access.ACL, error) {
 // aclsPerRequest is the number of ACLs that a controller changes in one request.
 const aclsPerRequest = 10_000
 
-// CreateACLs creates ACLs. One that exists is not an error. After an error, some may have been
-// created.
+// CreateACLs creates ACLs, or none if CheckACL rejects one. One that exists is not an error. After
+// another error, some may have been created.
 func (cl *Client) CreateACLs(ctx context.Context, acls []access.ACL) error {
+	for _, a := range acls {
+		if err := CheckACL(a); err != nil {
+			return err
+		}
+	}
+	return cl.copyACLs(ctx, acls)
+}
+
+// copyACLs creates ACLs as they are, even those that have no effect.
+func (cl *Client) copyACLs(ctx context.Context, acls []access.ACL) error {
 	for chunk := range slices.Chunk(acls, aclsPerRequest) {
 		req := kmsg.NewPtrCreateACLsRequest()
 		for _, a := range chunk {

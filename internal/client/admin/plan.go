@@ -116,7 +116,7 @@ func (cl *Client) PlanReplicationFactor(ctx context.Context, topics []string, fa
 	}
 	minISR := map[string]int{}
 	for _, topic := range topics {
-		n, err := cl.MinISRWith(ctx, topic, factor)
+		n, err := cl.minISRWith(ctx, topic, factor)
 		if err != nil {
 			return nil, err
 		}

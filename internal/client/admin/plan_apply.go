@@ -122,6 +122,18 @@ func (cl *Client) Apply(ctx context.Context, plan *Plan, o ApplyOptions) error {
 	return cl.checkDrained(ctx, plan.drain)
 }
 
+// StartMoves submits all moves of a small plan, and does not wait for them. Unlike Apply, it sets no
+// throttle, and leaves the election of the preferred leaders to the controller.
+func (cl *Client) StartMoves(ctx context.Context, plan *Plan) error {
+	a := &applier{cl: cl, running: map[moldau.TopicPartition]*runningMove{}}
+	pending := slices.DeleteFunc(slices.Clone(plan.Moves), func(m Move) bool { return m.Running })
+	if err := a.start(ctx, pending); err != nil {
+		return err
+	}
+	cl.AwaitPropagation(ctx)
+	return nil
+}
+
 // checkDrained returns an error if a broker still has replicas, because a partition was created on
 // it after the plan was made.
 func (cl *Client) checkDrained(ctx context.Context, brokers []int32) error {

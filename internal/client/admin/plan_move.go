@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -26,13 +27,29 @@ type MoveRequest struct {
 	Force bool
 }
 
+// Check returns the error of a request that is wrong in any cluster.
+func (r MoveRequest) Check() error {
+	for i, id := range r.Replicas {
+		if slices.Contains(r.Replicas[:i], id) {
+			return &Error{Message: fmt.Sprintf("the list of replicas names a broker twice: %d", id)}
+		}
+	}
+	return nil
+}
+
+// ErrNeedsForce is wrapped by the error for a move that only MoveRequest.Force allows.
+var ErrNeedsForce = errors.New("the move needs force")
+
 // PlanMove plans the moves of a request. It rejects brokers that cannot take a replica, and replicas
 // that could not satisfy min.insync.replicas. Like every plan, it includes the moves in progress.
 func (cl *Client) PlanMove(ctx context.Context, r MoveRequest) (*Plan, error) {
+	if err := r.Check(); err != nil {
+		return nil, err
+	}
 	if _, err := cl.SelectPartitions(ctx, []string{r.Topic}, r.Partitions); err != nil {
 		return nil, err
 	}
-	minISR, err := cl.MinISRWith(ctx, r.Topic, len(r.Replicas))
+	minISR, err := cl.minISRWith(ctx, r.Topic, len(r.Replicas))
 	if err != nil {
 		return nil, err
 	}
@@ -105,12 +122,14 @@ func (a *assignment) checkReplicas(p placement.Partition, r MoveRequest, minISR 
 			Message: fmt.Sprintf("%v would go from the replicas %s to %s, and so survive fewer failures",
 				name, joinIDs(p.Replicas), joinIDs(r.Replicas)),
 			Hint: forceHint,
+			Err:  ErrNeedsForce,
 		}
 	case a.countRacks(after) < a.countRacks(before):
 		return &Error{
 			Message: fmt.Sprintf("%v would be in %s instead of %d",
 				name, humanize.Plural(int64(a.countRacks(after)), "rack"), a.countRacks(before)),
 			Hint: forceHint,
+			Err:  ErrNeedsForce,
 		}
 	}
 	return nil

@@ -200,28 +200,15 @@ func splitConfigList(value string) []string {
 
 // alterGroupConfigs sets the configs of a group in one step. A nil value deletes its key.
 func (cl *Client) alterGroupConfigs(ctx context.Context, group string, values map[string]*string) error {
-	resource := kmsg.NewIncrementalAlterConfigsRequestResource()
-	resource.ResourceType = kmsg.ConfigResourceTypeGroupConfig
-	resource.ResourceName = group
+	var changes []ConfigChange
 	for _, key := range slices.Sorted(maps.Keys(values)) {
-		change := kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: key, Value: values[key]}
-		if change.Value == nil {
-			change.Op = kmsg.IncrementalAlterConfigOpDelete
+		change := ConfigChange{Key: key, Op: ConfigDelete}
+		if value := values[key]; value != nil {
+			change = ConfigChange{Key: key, Value: *value}
 		}
-		resource.Configs = append(resource.Configs, change)
+		changes = append(changes, change)
 	}
-	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
-	req.Resources = append(req.Resources, resource)
-	resp, err := req.RequestWith(ctx, cl.kafka)
-	if err != nil {
-		return GroupError(group, err)
-	}
-	for _, r := range resp.Resources {
-		if err := TranslateConfigError(r.ErrorCode, r.ErrorMessage, r.ResourceType, group); err != nil {
-			return err
-		}
-	}
-	return nil
+	return cl.AlterConfigs(ctx, kmsg.ConfigResourceTypeGroupConfig, []string{group}, changes)
 }
 
 // findTopic returns the metadata of a topic, or nil if it does not exist.

@@ -21,11 +21,7 @@ func (cl *Client) SetQueuePaused(ctx context.Context, name string, isPaused bool
 	if isPaused {
 		change[pausedKey] = new("true")
 	}
-	if err := cl.alterGroupConfigs(ctx, name, change); err != nil {
-		return err
-	}
-	cl.AwaitPropagation(ctx)
-	return nil
+	return cl.alterGroupConfigs(ctx, name, change)
 }
 
 // PurgedQueue is the result of PurgeQueue.

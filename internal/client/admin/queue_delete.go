@@ -87,9 +87,8 @@ func (cl *Client) DeleteQueue(ctx context.Context, name string, o DeleteQueueOpt
 }
 
 func (cl *Client) deleteGroupIfExists(ctx context.Context, group string) error {
-	_, err := cl.kadm.DeleteGroup(ctx, group)
-	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
-		return GroupError(group, err)
+	if _, err := cl.DeleteGroups(ctx, []string{group}); !errors.Is(err, kerr.GroupIDNotFound) {
+		return err
 	}
 	return nil
 }
@@ -165,13 +164,8 @@ func (cl *Client) deleteUnsharedTopics(ctx context.Context, queue string, topics
 			}
 		}
 	}
-	for _, topic := range topics {
-		r, err := cl.kadm.DeleteTopic(ctx, topic)
-		if err != nil && !errors.Is(err, kerr.UnknownTopicOrPartition) {
-			return TranslateError(err, topic, r.ErrMessage)
-		}
-	}
-	return nil
+	_, err = cl.DeleteTopics(ctx, topics, DeleteTopicOptions{IfExists: true})
+	return err
 }
 
 func (cl *Client) topicsOfGroup(ctx context.Context, g GroupSummary) ([]string, error) {
@@ -240,7 +234,5 @@ func (cl *Client) deleteSettings(ctx context.Context, q Queue) error {
 	if len(deletions) == 0 {
 		return nil
 	}
-	err := cl.alterGroupConfigs(ctx, q.Name, deletions)
-	cl.AwaitPropagation(ctx)
-	return err
+	return cl.alterGroupConfigs(ctx, q.Name, deletions)
 }

@@ -3,6 +3,7 @@ package admin
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -64,8 +65,68 @@ func (cl *Client) ListQuotas(ctx context.Context, filter QuotaEntity, exact bool
 	return all, nil
 }
 
-// AlterQuotas sets and removes quotas of one entity, atomically.
+// CheckQuotaName rejects an asterisk as the name of a user, client ID or IP address. The brokers would
+// take it literally.
+func CheckQuotaName(name string) error {
+	if name == "*" {
+		return &Error{Message: "* is not a wildcard in a quota; set the default quota instead"}
+	}
+	return nil
+}
+
+// Check rejects an entity that the brokers would accept, but that applies to nobody.
+func (e QuotaEntity) Check() error {
+	for _, name := range e {
+		if name == nil {
+			continue
+		}
+		if err := CheckQuotaName(*name); err != nil {
+			return err
+		}
+	}
+	if user := e["user"]; user != nil {
+		return CheckUserName(*user)
+	}
+	return nil
+}
+
+// AlterQuotas sets and removes quotas of one entity, atomically. It sets none for an entity that
+// QuotaEntity.Check rejects.
 func (cl *Client) AlterQuotas(ctx context.Context, entity QuotaEntity, set map[string]float64, remove []string) error {
+	if err := entity.Check(); err != nil && len(set) > 0 {
+		return err
+	}
+	return cl.alterQuotasUnchecked(ctx, entity, set, remove)
+}
+
+// DeleteQuotas deletes some quotas of an entity, or all if keys is empty, and returns their values. It
+// deletes none if one of them is not set.
+func (cl *Client) DeleteQuotas(ctx context.Context, entity QuotaEntity, keys []string) (Quotas, error) {
+	deleted := Quotas{Entity: entity, Values: map[string]float64{}}
+	found, err := cl.ListQuotas(ctx, entity, true /* exact */)
+	if err != nil {
+		return deleted, err
+	}
+	const hint = "list quotas with: moldau quota list"
+	if len(found) == 0 {
+		return deleted, &Error{Message: fmt.Sprintf("%s has no quotas", entity), Hint: hint}
+	}
+	if len(keys) == 0 {
+		keys = slices.Sorted(maps.Keys(found[0].Values))
+	}
+	for _, key := range keys {
+		value, isSet := found[0].Values[key]
+		if !isSet {
+			return deleted, &Error{Message: fmt.Sprintf("%s has no quota %s", entity, key), Hint: hint}
+		}
+		deleted.Values[key] = value
+	}
+	return deleted, cl.AlterQuotas(ctx, entity, nil /* set */, keys)
+}
+
+func (cl *Client) alterQuotasUnchecked(
+	ctx context.Context, entity QuotaEntity, set map[string]float64, remove []string,
+) error {
 	if err := sendQuotaChange(ctx, cl.kadm.AlterClientQuotas, entity, set, remove); err != nil {
 		return err
 	}
@@ -73,7 +134,7 @@ func (cl *Client) AlterQuotas(ctx context.Context, entity QuotaEntity, set map[s
 	return nil
 }
 
-// CheckQuotas returns the error that AlterQuotas would, and changes nothing.
+// CheckQuotas returns the error that the brokers would give AlterQuotas, and changes nothing.
 func (cl *Client) CheckQuotas(ctx context.Context, entity QuotaEntity, set map[string]float64, remove []string) error {
 	return sendQuotaChange(ctx, cl.kadm.ValidateAlterClientQuotas, entity, set, remove)
 }

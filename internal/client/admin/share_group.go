@@ -171,10 +171,10 @@ func (cl *Client) alterShareOffsets(ctx context.Context, name string, starts Off
 	return errors.Join(errs...)
 }
 
-// DeleteShareOffsets deletes the start offsets and the delivery state that a share group without
+// deleteShareOffsets deletes the start offsets and the delivery state that a share group without
 // members has for the given topics. It returns the deleted start offsets, also with an error about
 // other topics.
-func (cl *Client) DeleteShareOffsets(ctx context.Context, name string, topics []string) ([]GroupOffset, error) {
+func (cl *Client) deleteShareOffsets(ctx context.Context, name string, topics []string) ([]GroupOffset, error) {
 	progress, err := cl.fetchShareProgress(ctx, name)
 	if err != nil {
 		return nil, err
@@ -191,7 +191,7 @@ func (cl *Client) DeleteShareOffsets(ctx context.Context, name string, topics []
 		case err == nil:
 			deleted[topic] = progress.starts[topic]
 		case errors.Is(err, kerr.UnknownTopicOrPartition):
-			errs = append(errs, NoOffsetsForTopic(name, topic))
+			errs = append(errs, noOffsetsForTopic(name, topic))
 		default:
 			errs = append(errs, GroupError(name, TranslateFor(err, topic)))
 		}
@@ -199,8 +199,8 @@ func (cl *Client) DeleteShareOffsets(ctx context.Context, name string, topics []
 	return deleted.ToSortedList(name), errors.Join(errs...)
 }
 
-// NoOffsetsForTopic returns the error for deleting offsets that a group does not have.
-func NoOffsetsForTopic(group, topic string) error {
+// noOffsetsForTopic returns the error for deleting offsets that a group does not have.
+func noOffsetsForTopic(group, topic string) error {
 	return &Error{
 		Message: fmt.Sprintf("group %s has no offsets for topic %s", group, topic),
 		Hint:    "list its offsets with: moldau group offsets " + group,

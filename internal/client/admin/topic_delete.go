@@ -2,16 +2,91 @@ package admin
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// DeleteTopicsByID deletes topics that were listed earlier, and spares later topics with the same names.
-// The result for a topic that no longer exists is kerr.UnknownTopicOrPartition. A broker without topic
-// IDs (KIP-516) deletes by name.
-func (cl *Client) DeleteTopicsByID(ctx context.Context, topics kadm.TopicDetails) (kadm.DeleteTopicResponses, error) {
+// DeleteTopicOptions configure the deletion of topics.
+type DeleteTopicOptions struct {
+	IfExists bool // a topic that does not exist is no error
+	Internal bool // allows deleting the topics of the coordinators
+}
+
+// Check returns the error with which a deletion of these topics is refused before anything is sent.
+func (o DeleteTopicOptions) Check(names []string) error {
+	i := slices.IndexFunc(names, ident.IsInternalTopic)
+	if i < 0 || o.Internal {
+		return nil
+	}
+	return &Error{
+		Message: fmt.Sprintf("no topics were deleted: %s is an internal topic that stores the state of "+
+			"all groups or transactions", names[i]),
+		Hint: "use --internal to delete it anyway; that state will be lost",
+	}
+}
+
+// DeleteTopics deletes topics with their records. It returns the deleted ones, in the order of names,
+// and the joined errors of the others. The result is nil if the whole request has failed.
+func (cl *Client) DeleteTopics(ctx context.Context, names []string, o DeleteTopicOptions) ([]string, error) {
+	return cl.deleteTopics(ctx, names, o, func() (kadm.DeleteTopicResponses, error) {
+		return cl.kadm.DeleteTopics(ctx, names...)
+	})
+}
+
+// DeleteTopicsByID is DeleteTopics for topics that were listed earlier. It spares later topics with the
+// same names, which count as missing. A broker without topic IDs (KIP-516) deletes by name.
+func (cl *Client) DeleteTopicsByID(
+	ctx context.Context, topics kadm.TopicDetails, o DeleteTopicOptions,
+) ([]string, error) {
+	return cl.deleteTopics(ctx, topics.Names(), o, func() (kadm.DeleteTopicResponses, error) {
+		return cl.requestDeletionByID(ctx, topics)
+	})
+}
+
+func (cl *Client) deleteTopics(
+	ctx context.Context, names []string, o DeleteTopicOptions, request func() (kadm.DeleteTopicResponses, error),
+) ([]string, error) {
+	if len(names) == 0 {
+		return []string{}, nil
+	}
+	if err := o.Check(names); err != nil {
+		return nil, err
+	}
+	responses, err := request()
+	if err != nil {
+		return nil, TranslateFor(err, names[0])
+	}
+	cl.AwaitPropagation(ctx)
+	deleted := []string{}
+	var errs []error
+	for _, r := range inRequestOrder(responses, names) {
+		switch {
+		case r.Err == nil:
+			deleted = append(deleted, r.Topic)
+		case !errors.Is(r.Err, kerr.UnknownTopicOrPartition):
+			errs = append(errs, TranslateError(r.Err, r.Topic, r.ErrMessage))
+		case !o.IfExists:
+			errs = append(errs, &Error{
+				Message: fmt.Sprintf("topic %s does not exist (%s)", r.Topic, kerr.UnknownTopicOrPartition.Message),
+				Hint:    "list topics with: moldau topic list (use --if-exists to ignore this error)",
+				Err:     r.Err,
+			})
+		}
+	}
+	return deleted, errors.Join(errs...)
+}
+
+// requestDeletionByID reports UNKNOWN_TOPIC_ID as UNKNOWN_TOPIC_OR_PARTITION.
+func (cl *Client) requestDeletionByID(
+	ctx context.Context, topics kadm.TopicDetails,
+) (kadm.DeleteTopicResponses, error) {
 	req := kmsg.NewPtrDeleteTopicsRequest()
 	req.TimeoutMillis = cl.timeoutMillis
 	names := map[kadm.TopicID]string{}

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -69,6 +71,91 @@ func newUser(d kadm.DescribedUserSCRAM) User {
 		u.Credentials = append(u.Credentials, Credential{c.Mechanism.String(), c.Iterations})
 	}
 	return u
+}
+
+// The range of SCRAM hash iterations that Kafka accepts. The minimum is also the default.
+const IterationsMin, IterationsMax = 4096, 16384
+
+// CheckUserName rejects a principal in the place of a user name. The brokers would accept it, but it
+// would not apply to that principal.
+func CheckUserName(name string) error {
+	if bare, ok := strings.CutPrefix(name, "User:"); ok {
+		return &Error{Message: fmt.Sprintf("%s is a principal; the name of the user is %s", name, bare)}
+	}
+	return nil
+}
+
+// PasswordOptions configure Client.SetPassword.
+type PasswordOptions struct {
+	Create bool // the user must not exist yet; otherwise it must exist
+	// Mechanisms may be empty. A user then keeps its mechanisms, and a new one gets both.
+	Mechanisms []string
+	// Iterations may be 0. A credential then keeps its count, and a new one gets IterationsMin.
+	Iterations int32
+}
+
+// SetPassword creates a user, or replaces all credentials of an existing one. It calls getPassword only
+// after its checks, so that nobody types a password in vain.
+func (cl *Client) SetPassword(
+	ctx context.Context, name string, getPassword func() (string, error), o PasswordOptions,
+) (User, error) {
+	if name == "" {
+		return User{}, &Error{Message: "the name of the user is empty"}
+	}
+	// An existing user may have such a name, and must be able to change its password.
+	if err := CheckUserName(name); err != nil && o.Create {
+		return User{}, err
+	}
+	before, err := cl.DescribeUser(ctx, name)
+	switch {
+	case o.Create && err == nil:
+		return User{}, &Error{
+			Message: fmt.Sprintf("user %s already exists", name),
+			Hint:    "change its password with: moldau user set-password " + name,
+		}
+	case o.Create && errors.Is(err, ErrUnknownUser):
+		before = User{Name: name}
+	case err != nil:
+		return User{}, err
+	}
+	password, err := getPassword()
+	if err != nil {
+		return User{}, err
+	}
+	if password == "" {
+		return User{}, &Error{Message: "the password is empty"}
+	}
+	after := User{Name: name, Credentials: o.credentials(before.Credentials)}
+	return after, cl.ReplaceCredentials(ctx, before, after.Credentials, password)
+}
+
+// credentials returns the credentials that replace the existing ones.
+func (o PasswordOptions) credentials(existing []Credential) (credentials []Credential) {
+	for _, mechanism := range slices.Sorted(maps.Keys(scramMechanisms)) {
+		at := slices.IndexFunc(existing, func(c Credential) bool { return c.Mechanism == mechanism })
+		wanted := slices.Contains(o.Mechanisms, mechanism)
+		if len(o.Mechanisms) == 0 {
+			wanted = at >= 0 || len(existing) == 0
+		}
+		if !wanted {
+			continue
+		}
+		c := Credential{Mechanism: mechanism, Iterations: max(o.Iterations, IterationsMin)}
+		if at >= 0 && o.Iterations == 0 {
+			c.Iterations = existing[at].Iterations
+		}
+		credentials = append(credentials, c)
+	}
+	return credentials
+}
+
+// DeleteUser deletes all SCRAM credentials of a user. Its ACLs and quotas remain.
+func (cl *Client) DeleteUser(ctx context.Context, name string) error {
+	user, err := cl.DescribeUser(ctx, name)
+	if err != nil {
+		return err
+	}
+	return cl.ReplaceCredentials(ctx, user, nil /* after */, "" /* password */)
 }
 
 // ReplaceCredentials changes the credentials of a user from those of before to the given ones, all

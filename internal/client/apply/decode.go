@@ -228,11 +228,12 @@ func (d *decoder) decodeQuota(item field) quota {
 		if !isEntity {
 			continue
 		}
-		switch name := d.text(f); name {
-		case defaultEntity:
+		name := d.text(f)
+		switch err := admin.CheckQuotaName(name); {
+		case name == defaultEntity:
 			q.entity[entityType] = nil
-		case "*":
-			d.mistakes.addf(f.at, "%s: * is not a wildcard in a quota; write %s", f.name, defaultEntity)
+		case err != nil:
+			d.mistakes.addf(f.at, "%s: %v, with %s", f.name, err, defaultEntity)
 		default:
 			q.entity[entityType] = &name
 		}

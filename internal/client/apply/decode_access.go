@@ -10,6 +10,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/config"
 	"github.com/moldau/moldau/internal/core/access"
 )
@@ -37,12 +38,10 @@ func (d *decoder) decodeUser(item field) user {
 }
 
 func (d *decoder) checkUserName(at position, name string) {
-	if isPrincipal(name) {
-		d.mistakes.addf(at, "%s is a principal; the name of the user is %s", name, strings.TrimPrefix(name, "User:"))
+	if err := admin.CheckUserName(name); err != nil {
+		d.mistakes.add(at, err)
 	}
 }
-
-func isPrincipal(name string) bool { return strings.HasPrefix(name, "User:") }
 
 var usualVariableName = regexp.MustCompile(`^[A-Z_][A-Z0-9_]*$`)
 
@@ -117,13 +116,6 @@ func resourceFieldOf(acl access.ACL) string {
 	return ""
 }
 
-// hasLiteralAsterisk reports whether the name of an ACL ends in an asterisk that Kafka would not
-// treat as a wildcard, such as "orders*".
-func hasLiteralAsterisk(acl access.ACL) bool {
-	isWildcard := acl.Name == access.Wildcard && acl.Pattern == access.Literal
-	return strings.HasSuffix(acl.Name, "*") && !isWildcard
-}
-
 // decodeACLs returns an ACL for each combination of a resource, a host and an operation that the
 // resource has. ACLs have no properties that could conflict, so entries may overlap.
 func (d *decoder) decodeACLs(item field) (acls []declaredACL) {
@@ -180,9 +172,8 @@ func (d *decoder) decodeACLResources(o object) (resources []access.ACL) {
 	for _, r := range aclResourceFields {
 		for _, f := range d.oneOrMany(o.get(r.name)) {
 			acl := access.ACL{Resource: r.resource, Pattern: r.pattern, Name: d.text(f)}
-			if hasLiteralAsterisk(acl) {
-				d.mistakes.addf(f.at, `%s: %q would match only a literal *; use a prefix without it, or "*" for all`,
-					r.name, acl.Name)
+			if err := admin.CheckResourceName(acl); err != nil {
+				d.mistakes.addf(f.at, "%s: %v", r.name, err)
 			}
 			resources = append(resources, acl)
 		}
@@ -208,18 +199,9 @@ func parseAll[T any](d *decoder, list field, parse func(string) (T, error)) (val
 	return values
 }
 
-// parsePrincipal accepts the name of a user in the place of its principal.
 func parsePrincipal(text string) (string, error) {
-	kind, name, hasKind := strings.Cut(text, ":")
-	switch {
-	case text == "" || text == "User:":
-		return "", errors.New("the name is empty")
-	case !hasKind || strings.Contains(kind, "="): // a distinguished name may contain a colon
-		return "User:" + text, nil
-	case kind != "User" && strings.EqualFold(kind, "User"):
-		return "", fmt.Errorf("%s matches no client, because principals are case-sensitive; write User:%s", text, name)
-	}
-	return text, nil
+	principal := admin.QualifyPrincipal(text)
+	return principal, admin.CheckPrincipal(principal)
 }
 
 func parseOperation(text string) (access.Operation, error) {
@@ -231,9 +213,4 @@ func parseOperation(text string) (access.Operation, error) {
 	return op, nil
 }
 
-func parseHost(text string) (string, error) {
-	if text != access.Wildcard && !access.ParseHost(text).IsValid() {
-		return "", fmt.Errorf("%q is not an IP address or a CIDR range; host names are not resolved", text)
-	}
-	return text, nil
-}
+func parseHost(text string) (string, error) { return text, admin.CheckHost(text) }

@@ -85,9 +85,9 @@ func (e *exporter) exportConfigs(scope config.Scope, own map[string]string) (con
 		if _, err := findKey(scope, key); err != nil {
 			e.Notes = append(e.Notes, fmt.Sprintf("a config is omitted: %v", err))
 		} else if !admin.IsThrottleConfig(key) {
-			// withUnit writes a duration or a size in its largest unit, such as 7d. A plainScalar
+			// A plainScalar
 			// is written without quotes.
-			configs = append(configs, pair{key, plainScalar(withUnit(key, own[key]))})
+			configs = append(configs, pair{key, plainScalar(units.FormatValue(key, own[key]))})
 		}
 	}
 	return configs
@@ -219,7 +219,7 @@ func (e *exporter) exportUsers(ctx context.Context) (all []mapping, err error) {
 		if !e.scope.match(u.Name) {
 			continue
 		}
-		if isPrincipal(u.Name) {
+		if admin.CheckUserName(u.Name) != nil {
 			e.noteUndeclarable("user " + u.Name)
 			continue
 		}
@@ -311,11 +311,11 @@ func (e *exporter) exportQuotas(ctx context.Context) (all []mapping, err error) 
 // that starts with "User:" are mistakes, and defaultEntity stands for the default.
 func canDeclareQuota(entity admin.QuotaEntity) bool {
 	for _, name := range entity {
-		if name != nil && slices.Contains([]string{"", "*", defaultEntity}, *name) {
+		if name != nil && slices.Contains([]string{"", defaultEntity}, *name) {
 			return false
 		}
 	}
-	return !isPrincipal(orZero(entity["user"]))
+	return entity.Check() == nil
 }
 
 func (e *exporter) exportSubjects(ctx context.Context) (all []mapping, err error) {

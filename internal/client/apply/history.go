@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/kit/must"
 )
 
@@ -33,7 +34,7 @@ func newHistory(node Node, manifest *Manifest) history {
 	// The digest is a hash of the files and of their passwords, so it is salted and stretched like
 	// a SCRAM credential.
 	salt := []byte(historyKey + node.ClusterID)
-	key, err := pbkdf2.Key(sha256.New, string(manifest.digest), salt, defaultIterations, sha256.Size)
+	key, err := pbkdf2.Key(sha256.New, string(manifest.digest), salt, admin.IterationsMin, sha256.Size)
 	must.True(err == nil, "the lengths of the key and of the salt are valid")
 	return history{node: node, fingerprint: base64.RawURLEncoding.EncodeToString(key[:fingerprintBytes])}
 }

@@ -162,26 +162,6 @@ func TestLoadDirectory(t *testing.T) {
 	}
 }
 
-func TestLosesData(t *testing.T) {
-	for change, want := range map[[3]string]bool{
-		{"retention.ms", "-1", "9999999999999"}:             true,
-		{"retention.ms", "1000", "999"}:                     true,
-		{"retention.ms", "1000", "-1"}:                      false,
-		{"retention.bytes", "-5", "0"}:                      true,
-		{"cleanup.policy", "delete", "compact"}:             true,
-		{"cleanup.policy", "compact", "compact,delete"}:     true,
-		{"cleanup.policy", "compact,delete", "compact"}:     false,
-		{"cleanup.policy", "compact,delete", ""}:            false,
-		{"remote.storage.enable", "true", "false"}:          true,
-		{"unclean.leader.election.enable", "false", "true"}: true,
-		{"segment.ms", "1000", "1"}:                         false,
-	} {
-		if got := losesData(change[0], change[1], &change[2]); got != want {
-			t.Errorf("%q: got %t", change, got)
-		}
-	}
-}
-
 func TestReplicationFactorDuringReassignment(t *testing.T) {
 	moving := &existingTopic{Topic: new("t"), Partitions: []existingPartition{
 		{Partition: 0, Replicas: []int32{1, 2}},

@@ -170,7 +170,7 @@ func canDeclare(acl access.ACL) bool {
 	isCluster := acl.Resource == access.Cluster && acl.Pattern == access.Literal
 	// A file has fields only for topics, groups and transactional IDs, and refuses a name such as
 	// "a*".
-	isNamed := resourceFieldOf(acl) != "" && !hasLiteralAsterisk(acl)
+	isNamed := resourceFieldOf(acl) != "" && admin.CheckResourceName(acl) == nil
 	return isValid && hasOperation && (isCluster || isNamed)
 }
 

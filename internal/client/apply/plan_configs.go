@@ -12,6 +12,7 @@ import (
 
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/config"
+	"github.com/moldau/moldau/internal/kit/units"
 )
 
 func (s setting) String() string { return s.key + ": " + formatConfig(s.key, s.value) }
@@ -20,7 +21,7 @@ func formatConfig(key, value string) string {
 	if value == "" {
 		return `""`
 	}
-	return withUnit(key, value)
+	return units.FormatValue(key, value)
 }
 
 // A configUpdate sets and deletes configs of one resource, atomically. change is its entry in the
@@ -108,10 +109,10 @@ func (p *planner) compareTopicConfigs(ctx context.Context, t topic, current desc
 	c := &Change{Action: Update, Kind: "topic", Name: t.name, at: t.at}
 	update := p.compareConfigs(c, topicResource(t.name), t.configs, current, func(key string, value *string) *Risk {
 		old, _ := current.effective(key)
-		if !losesData(key, old, value) || !p.hasRecords(ctx, t.name) {
+		if !admin.LosesData(key, old, value) || !p.hasRecords(ctx, t.name) {
 			return nil
 		}
-		return &Risk{Text: describeLoss(key, value) + " of the topic", DataLoss: []string{t.name}}
+		return &Risk{Text: admin.DescribeDataLoss(key, value) + " of the topic", DataLoss: []string{t.name}}
 	})
 	// The topic no longer inherits these keys, so a change of the cluster's defaults is no risk to
 	// it.

@@ -15,9 +15,6 @@ import (
 // match it.
 const unusualName = "\x00\x00"
 
-// defaultIterations is the number of SCRAM iterations of a new credential, as in Kafka.
-const defaultIterations = 4096
-
 // readUsers returns the existing users, or none if the plan does not concern users.
 func (a *accessPlanner) readUsers(ctx context.Context) ([]admin.User, error) {
 	if len(a.manifest.users) == 0 && !a.prunes(pruneUsers) {
@@ -181,7 +178,7 @@ func (a *accessPlanner) addUserChange(c *Change, current admin.User, declared us
 	isCallers := func(mechanism string) bool { return login != nil && login.Name() == mechanism }
 	var credentials []admin.Credential
 	for _, mechanism := range moveToEnd(declared.mechanisms, isCallers) {
-		credential := admin.Credential{Mechanism: mechanism, Iterations: defaultIterations}
+		credential := admin.Credential{Mechanism: mechanism, Iterations: admin.IterationsMin}
 		for _, old := range current.Credentials {
 			// A new password must not be hashed more weakly than the old one.
 			credential.Iterations = max(credential.Iterations, old.Iterations)

@@ -207,12 +207,7 @@ func (c Cluster) checkStillUnused(ctx context.Context, t *existingTopic) error {
 // deleteTopic deletes by ID, so that it spares a later topic of the same name.
 func (c Cluster) deleteTopic(ctx context.Context, t *existingTopic) error {
 	name := *t.Topic
-	results, err := c.admin().DeleteTopicsByID(ctx, kadm.TopicDetails{name: {Topic: name, ID: t.TopicID}})
-	if err != nil {
-		return admin.TranslateFor(err, name)
-	}
-	for _, r := range results {
-		return admin.TranslateError(r.Err, name, r.ErrMessage)
-	}
-	return errNoResult
+	listed := kadm.TopicDetails{name: {Topic: name, ID: t.TopicID}}
+	_, err := c.admin().DeleteTopicsByID(ctx, listed, admin.DeleteTopicOptions{})
+	return err
 }

@@ -11,15 +11,6 @@ import (
 	"github.com/moldau/moldau/internal/kit/units"
 )
 
-// withUnit returns the value of a key with the largest unit that divides it, such as 7d.
-func withUnit(key, value string) string {
-	n, err := strconv.ParseInt(value, 10, 64)
-	if err != nil || units.KindOf(key) == units.Count {
-		return value
-	}
-	return units.KindOf(key).Format(n)
-}
-
 // parseCount parses a number of at least 1.
 func parseCount[T int | int16 | int32](text string) (T, error) {
 	n, err := units.Count.Parse(text)
@@ -85,5 +76,5 @@ func parseQuota(key, text string) (float64, error) {
 }
 
 func formatQuota(key string, value float64) string {
-	return withUnit(key, strconv.FormatFloat(value, 'f', -1, 64))
+	return units.FormatValue(key, strconv.FormatFloat(value, 'f', -1, 64))
 }

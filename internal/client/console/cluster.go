@@ -3,7 +3,6 @@ package console
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -11,7 +10,6 @@ import (
 	"sync"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/client/admin"
@@ -127,31 +125,6 @@ func describeBroker(s *session, r *http.Request) (any, error) {
 	return page, nil
 }
 
-// alterBrokerConfig changes the config of the broker whose ID is the name, or without a name the
-// default of all brokers.
-func alterBrokerConfig(ctx context.Context, s *session, req configChange) (any, error) {
-	var brokers []int32
-	if req.Name != "" {
-		id, err := strconv.ParseInt(req.Name, 10, 32)
-		if err != nil {
-			return nil, invalidf("invalid broker ID")
-		}
-		brokers = []int32{int32(id)}
-	}
-	responses, err := s.kadm.AlterBrokerConfigs(ctx, req.alterations(), brokers...)
-	if err != nil {
-		return nil, err
-	}
-	for _, resp := range responses {
-		if failure, ok := errors.AsType[*kerr.Error](resp.Err); ok {
-			return nil, admin.TranslateConfigError(failure.Code, &resp.ErrMessage, kmsg.ConfigResourceTypeBroker,
-				req.Name)
-		}
-	}
-	s.admin.AwaitPropagation(ctx) // until every live broker has applied the change
-	return nil, nil
-}
-
 // logDir is a log directory and the volume that holds it.
 type logDir struct {
 	Path        string   `json:"path"`
@@ -178,22 +151,6 @@ func describeLogDirs(ctx context.Context, s *session, broker int32) (dirs []logD
 		dirs = append(dirs, dir)
 	}
 	return dirs, err
-}
-
-type documentedConfig struct {
-	admin.ConfigEntry
-	Doc string `json:"doc"`
-}
-
-func documentConfigs(scope config.Scope, entries []admin.ConfigEntry) []documentedConfig {
-	documented := make([]documentedConfig, len(entries))
-	for i, e := range entries {
-		documented[i].ConfigEntry = e
-		if key, ok := config.Lookup(scope, e.Key); ok {
-			documented[i].Doc = key.Doc
-		}
-	}
-	return documented
 }
 
 func cancelReassignments(s *session, r *http.Request) (any, error) {

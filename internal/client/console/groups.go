@@ -139,8 +139,5 @@ func resetOffsets(ctx context.Context, s *session, req reset) (any, error) {
 }
 
 func deleteGroup(ctx context.Context, s *session, req named) (any, error) {
-	if _, err := s.kadm.DeleteGroup(ctx, req.Name); err != nil {
-		return nil, admin.GroupError(req.Name, err)
-	}
-	return nil, nil
+	return s.admin.DeleteGroups(ctx, []string{req.Name})
 }

@@ -125,7 +125,7 @@ func TestBrokerPage(t *testing.T) {
 	}
 
 	b.post("broker/config", configChange{Name: "1", Key: "message.max.bytes", Value: new("2000000")}, nil)
-	b.post("broker/config", configChange{Key: "log.retention.bytes", Value: new("1000000000")}, nil)
+	b.post("broker/config", configChange{Key: "log.segment.bytes", Value: new("1000000000")}, nil)
 	b.expect(422, "POST /api/broker/config", `{"name":"1","key":"node.id","value":"2"}`)
 	var page struct{ Configs part[[]documentedConfig] }
 	b.get("broker?id=1", &page)
@@ -133,7 +133,7 @@ func TestBrokerPage(t *testing.T) {
 	for _, c := range page.Configs.Value {
 		sources[c.Key] = c.Source
 	}
-	if one, all := sources["message.max.bytes"], sources["log.retention.bytes"]; one != "broker" || all != "cluster" {
+	if one, all := sources["message.max.bytes"], sources["log.segment.bytes"]; one != "broker" || all != "cluster" {
 		t.Errorf("the sources of the changed configs are %q and %q", one, all)
 	}
 }

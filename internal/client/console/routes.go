@@ -122,7 +122,8 @@ func (c *Console) sessionRoutes() map[string]func(*session, *http.Request) (any,
 		"POST /api/acl/create":   withBody(createACLs),
 		"POST /api/acl/delete":   withBody(deleteACL),
 		"GET /api/quotas":        listQuotas,
-		"POST /api/quota/change": withBody(changeQuota),
+		"POST /api/quota/set":    withBody(setQuotas),
+		"POST /api/quota/delete": withBody(deleteQuotas),
 	}
 }
 
@@ -196,6 +197,25 @@ func withBody[T any](
 // named is a request that only names an object.
 type named struct{ Name string }
 
+// consent is the part of a request that stands for the command line's question or its --force.
+type consent struct {
+	Accepted string // the risk that the user has seen and accepted
+}
+
+// require returns a riskError unless the user has accepted exactly this risk. So a user who changes
+// the form afterwards is asked again.
+func (c consent) require(risk string) error {
+	if c.Accepted == risk {
+		return nil
+	}
+	return riskError(risk)
+}
+
+// riskError is a refusal that the user may override. The browser offers that with the message.
+type riskError string
+
+func (e riskError) Error() string { return string(e) }
+
 // statusError is an error with an HTTP status code.
 type statusError struct {
 	code int
@@ -209,6 +229,12 @@ func invalidf(format string, args ...any) error {
 func statusOf(err error) int {
 	if e, ok := errors.AsType[statusError](err); ok {
 		return e.code
+	}
+	if _, ok := errors.AsType[riskError](err); ok {
+		return http.StatusConflict
+	}
+	if e, ok := errors.AsType[*admin.Error](err); ok && e.Err == nil { // a refusal by package admin itself
+		return http.StatusBadRequest
 	}
 	switch code, _ := errors.AsType[*kerr.Error](err); code {
 	case kerr.TopicAuthorizationFailed, kerr.GroupAuthorizationFailed, kerr.ClusterAuthorizationFailed,
@@ -226,6 +252,7 @@ func statusOf(err error) int {
 type problem struct {
 	Message string `json:"message"`
 	Hint    string `json:"hint,omitempty"`
+	IsRisk  bool   `json:"isRisk,omitempty"` // the request succeeds with the message as its consent
 }
 
 // describeError returns nil for a nil error.
@@ -235,6 +262,7 @@ func describeError(err error) *problem {
 	}
 	err = admin.Translate(err)
 	p := &problem{Message: err.Error()}
+	_, p.IsRisk = errors.AsType[riskError](err)
 	e, ok := errors.AsType[*admin.Error](err)
 	if ok && !strings.Contains(e.Hint, "--") && !strings.Contains(e.Hint, "moldau ") {
 		p.Hint = e.Hint // a hint that names a flag or a command is of no use in a browser

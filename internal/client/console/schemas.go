@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sr"
 
 	"github.com/moldau/moldau/internal/client/recordjson"
+	"github.com/moldau/moldau/internal/client/schemas"
 	"github.com/moldau/moldau/internal/schemaformat"
 	"github.com/moldau/moldau/streams/serde/registry"
 )
@@ -24,7 +25,7 @@ type schemaAccess struct {
 }
 
 func newSchemaAccess(c registry.Config) (*schemaAccess, error) {
-	schemas, err := recordjson.NewSchemas(c)
+	codecs, err := recordjson.NewSchemas(c)
 	if err != nil {
 		return nil, err
 	}
@@ -33,7 +34,7 @@ func newSchemaAccess(c registry.Config) (*schemaAccess, error) {
 		options = append(options, sr.BasicAuth(c.Username, c.Password))
 	}
 	subjects, err := sr.NewClient(options...)
-	return &schemaAccess{schemas, subjects}, err
+	return &schemaAccess{codecs, subjects}, err
 }
 
 // connectRegistry gives a session the registry that the config names, or else the broker's own with
@@ -226,27 +227,23 @@ func fetchVersion(ctx context.Context, cl *sr.Client, subject, version string) (
 
 type newSchema struct {
 	Name       string
-	Type       sr.SchemaType
+	Type       schemaformat.Type
 	Text       string
-	References []sr.SchemaReference
+	References []schemaformat.Reference
 }
 
 func registerSchema(ctx context.Context, s *session, req newSchema) (any, error) {
 	if s.subjects == nil {
 		return nil, s.noSubjectsError()
 	}
-	schema := sr.Schema{Schema: req.Text, Type: req.Type, References: req.References}
-	const chosenByRegistry = -1 // the ID and the version
-	id, err := s.subjects.RegisterSchema(ctx, req.Name, schema, chosenByRegistry, chosenByRegistry)
-	if err != nil {
-		return nil, registryError(err)
-	}
-	return map[string]int{"id": id}, nil
+	schema := schemas.Schema{Text: req.Text, Type: req.Type, References: req.References}
+	version, err := schemas.NewClient(s.subjects).Register(ctx, req.Name, schema, false /* normalize */)
+	return map[string]int32{"id": version.ID}, registryError(err)
 }
 
 type compatibilityChange struct {
 	Name  string
-	Level sr.CompatibilityLevel
+	Level string
 }
 
 func setCompatibility(ctx context.Context, s *session, req compatibilityChange) (any, error) {
@@ -256,8 +253,8 @@ func setCompatibility(ctx context.Context, s *session, req compatibilityChange) 
 	if req.Name == "" { // the request would change the default of the registry
 		return nil, invalidf("the subject must not be empty")
 	}
-	results := s.subjects.SetCompatibility(ctx, sr.SetCompatibility{Level: req.Level}, req.Name)
-	return nil, registryError(results[0].Err)
+	change := schemas.Settings{Level: req.Level}
+	return nil, registryError(schemas.NewClient(s.subjects).ChangeSettings(ctx, req.Name, change, false /* force */))
 }
 
 // deleteSubject deletes softly, so that existing records can still be decoded.
@@ -265,6 +262,6 @@ func deleteSubject(ctx context.Context, s *session, req named) (any, error) {
 	if s.subjects == nil {
 		return nil, s.noSubjectsError()
 	}
-	_, err := s.subjects.DeleteSubject(ctx, req.Name, sr.SoftDelete)
+	_, err := schemas.NewClient(s.subjects).Delete(ctx, req.Name, 0 /* all versions */, false /* permanent */)
 	return nil, registryError(err)
 }

@@ -19,35 +19,13 @@ type passwordChange struct {
 	Create         bool
 }
 
-// setPassword creates a user with both SCRAM mechanisms, or changes the password of all that it has.
 func setPassword(ctx context.Context, s *session, req passwordChange) (any, error) {
-	if req.Name == "" || req.Password == "" {
-		return nil, invalidf("the name and the password must not be empty")
-	}
-	user, err := s.admin.DescribeUser(ctx, req.Name)
-	credentials := user.Credentials
-	switch {
-	case req.Create && err == nil:
-		return nil, invalidf("user %s already exists", req.Name)
-	case req.Create && errors.Is(err, admin.ErrUnknownUser):
-		user = admin.User{Name: req.Name}
-		// 4096 is the lowest number of iterations that Kafka accepts.
-		credentials = []admin.Credential{
-			{Mechanism: "SCRAM-SHA-256", Iterations: 4096},
-			{Mechanism: "SCRAM-SHA-512", Iterations: 4096},
-		}
-	case err != nil:
-		return nil, err
-	}
-	return nil, s.admin.ReplaceCredentials(ctx, user, credentials, req.Password)
+	getPassword := func() (string, error) { return req.Password, nil }
+	return s.admin.SetPassword(ctx, req.Name, getPassword, admin.PasswordOptions{Create: req.Create})
 }
 
 func deleteUser(ctx context.Context, s *session, req named) (any, error) {
-	user, err := s.admin.DescribeUser(ctx, req.Name)
-	if err != nil {
-		return nil, err
-	}
-	return nil, s.admin.ReplaceCredentials(ctx, user, nil /* credentials */, "" /* password */)
+	return nil, s.admin.DeleteUser(ctx, req.Name)
 }
 
 // listACLs returns the ACLs, and the operations of each resource type for the form that adds one.
@@ -80,10 +58,10 @@ func listACLs(s *session, r *http.Request) (any, error) {
 	return map[string]any{"acls": described, "operations": operations}, err
 }
 
-// createACLs creates none if one is invalid.
 func createACLs(ctx context.Context, s *session, req []admin.ACL) (any, error) {
 	var acls []access.ACL
 	for _, described := range req {
+		described.Principal = admin.QualifyPrincipal(described.Principal)
 		acl, err := parseACL(described)
 		if err != nil {
 			return nil, err
@@ -114,7 +92,7 @@ func parseACL(a admin.ACL) (access.ACL, error) {
 		Host:       a.Host,
 	}
 	if err := acl.Check(); err != nil {
-		return acl, invalidf("invalid ACL: %v", err)
+		return acl, invalidf("%v", err)
 	}
 	return acl, nil
 }
@@ -136,12 +114,15 @@ func listQuotas(s *session, r *http.Request) (any, error) {
 	return s.admin.ListQuotas(r.Context(), nil /* filter */, false /* exact */)
 }
 
-type quotaChange struct {
-	Entity admin.QuotaEntity
-	Set    map[string]float64
-	Remove []string
+func setQuotas(ctx context.Context, s *session, req admin.Quotas) (any, error) {
+	return nil, s.admin.AlterQuotas(ctx, req.Entity, req.Values, nil /* remove */)
 }
 
-func changeQuota(ctx context.Context, s *session, req quotaChange) (any, error) {
-	return nil, s.admin.AlterQuotas(ctx, req.Entity, req.Set, req.Remove)
+type quotaKeys struct {
+	Entity admin.QuotaEntity
+	Keys   []string
+}
+
+func deleteQuotas(ctx context.Context, s *session, req quotaKeys) (any, error) {
+	return s.admin.DeleteQuotas(ctx, req.Entity, req.Keys)
 }

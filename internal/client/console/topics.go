@@ -7,12 +7,8 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
-
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/config"
-	"github.com/moldau/moldau/internal/kit/units"
-	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // topicRow is a topic with the numbers of the latest of the session's periodic samples, which are
@@ -103,21 +99,27 @@ type newTopic struct {
 	Name        string
 	Partitions  int32 // 0: the broker's default
 	Replication int16 // 0: the broker's default
-	Configs     map[string]*string
+	Configs     map[string]string
 }
 
 func createTopic(ctx context.Context, s *session, req newTopic) (any, error) {
-	for key, value := range req.Configs {
-		req.Configs[key] = expandUnit(key, value)
+	o := admin.CreateTopicOptions{
+		Partitions:  cmp.Or(req.Partitions, admin.BrokerDefault),
+		Replication: cmp.Or(req.Replication, admin.BrokerDefault),
+		Configs:     map[string]*string{},
 	}
-	// In the request, -1 selects the broker's default.
-	resp, err := s.kadm.CreateTopic(ctx, cmp.Or(req.Partitions, -1), cmp.Or(req.Replication, -1), req.Configs, req.Name)
-	if err != nil {
-		return nil, admin.TranslateError(err, req.Name, resp.ErrMessage)
+	for key, text := range req.Configs {
+		value, err := admin.ParseConfigValue(key, text)
+		if err != nil {
+			return nil, err
+		}
+		o.Configs[key] = &value
 	}
-	// The browser opens the topic next, and may ask a broker that does not know it yet.
-	s.admin.AwaitPropagation(ctx) // until every live broker has applied the change
-	// The client may have cached that the topic does not exist. Retry for up to two seconds.
+	if _, err := s.admin.CreateTopics(ctx, []string{req.Name}, o); err != nil {
+		return nil, err
+	}
+	// The browser opens the topic next, and the client may have cached that it does not exist. Retry
+	// for up to two seconds.
 	for range 20 {
 		_, err := s.admin.FetchOffsetBounds(ctx, map[string][]int32{req.Name: {0}}, admin.ReadUncommitted)
 		if statusOf(err) != http.StatusNotFound {
@@ -129,64 +131,20 @@ func createTopic(ctx context.Context, s *session, req newTopic) (any, error) {
 }
 
 func deleteTopic(ctx context.Context, s *session, req named) (any, error) {
-	if ident.IsInternalTopic(req.Name) {
-		return nil, invalidf("%s holds the state of all groups or transactions, and the console does not delete it",
-			req.Name)
-	}
-	resp, err := s.kadm.DeleteTopic(ctx, req.Name)
-	if err == nil {
-		s.admin.AwaitPropagation(ctx)
-	}
-	return nil, admin.TranslateError(err, req.Name, resp.ErrMessage)
-}
-
-type configChange struct {
-	Name, Key string
-	Value     *string // nil restores the default
-}
-
-func (c configChange) alterations() []kadm.AlterConfig {
-	if c.Value == nil {
-		return []kadm.AlterConfig{{Op: kadm.DeleteConfig, Name: c.Key}}
-	}
-	return []kadm.AlterConfig{{Op: kadm.SetConfig, Name: c.Key, Value: expandUnit(c.Key, c.Value)}}
-}
-
-// expandUnit turns a config value such as 7d into a plain number. The broker reports a malformed one.
-func expandUnit(key string, value *string) *string {
-	if value != nil {
-		if plain, err := units.KindOf(key).Expand(*value); err == nil {
-			return &plain
-		}
-	}
-	return value
-}
-
-func alterTopicConfig(ctx context.Context, s *session, req configChange) (any, error) {
-	responses, err := s.kadm.AlterTopicConfigs(ctx, req.alterations(), req.Name)
-	for _, resp := range responses {
-		err = errors.Join(err, admin.TranslateError(resp.Err, req.Name, resp.ErrMessage))
-	}
-	if err == nil {
-		s.admin.AwaitPropagation(ctx)
-	}
-	return nil, err
+	return s.admin.DeleteTopics(ctx, []string{req.Name}, admin.DeleteTopicOptions{})
 }
 
 type partitionCount struct {
 	Name       string
-	Partitions int32 // the new total
+	Partitions int // the new total
 }
 
 func addPartitions(ctx context.Context, s *session, req partitionCount) (any, error) {
-	responses, err := s.kadm.UpdatePartitions(ctx, int(req.Partitions), req.Name)
-	if err == nil {
-		s.admin.AwaitPropagation(ctx)
-	}
-	return nil, admin.TranslateError(cmp.Or(err, responses[req.Name].Err), req.Name, responses[req.Name].ErrMessage)
+	return nil, s.admin.AddPartitions(ctx, []string{req.Name}, req.Partitions)
 }
 
 type replicaChange struct {
+	consent
 	Name      string
 	Partition int32
 	Replicas  []int32 // the first is the preferred leader
@@ -194,38 +152,22 @@ type replicaChange struct {
 
 // changeReplicas starts the reassignment of one partition.
 func changeReplicas(ctx context.Context, s *session, req replicaChange) (any, error) {
-	if len(req.Replicas) == 0 { // the request would cancel a reassignment
+	if len(req.Replicas) == 0 { // PlanMove would change only the leader
 		return nil, invalidf("a partition needs at least one replica")
 	}
-	if err := checkMinISR(ctx, s, req); err != nil {
+	move := admin.MoveRequest{Topic: req.Name, Partitions: []int32{req.Partition}, Replicas: req.Replicas}
+	plan, err := s.admin.PlanMove(ctx, move)
+	if errors.Is(err, admin.ErrNeedsForce) {
+		if err := req.require(err.Error()); err != nil {
+			return nil, err
+		}
+		move.Force = true
+		plan, err = s.admin.PlanMove(ctx, move)
+	}
+	if err != nil {
 		return nil, err
 	}
-	var assignment kadm.AlterPartitionAssignmentsReq
-	assignment.Assign(req.Name, req.Partition, req.Replicas)
-	results, err := s.kadm.AlterPartitionAssignments(ctx, assignment)
-	result := results[req.Name][req.Partition]
-	if err := cmp.Or(err, result.Err); err != nil {
-		return nil, admin.TranslateError(err, req.Name, result.ErrMessage)
-	}
-	s.admin.AwaitPropagation(ctx)
-	return nil, nil
-}
-
-// checkMinISR rejects a change that removes replicas and leaves fewer than min.insync.replicas.
-func checkMinISR(ctx context.Context, s *session, req replicaChange) error {
-	details, err := s.admin.TopicDetails(ctx, req.Name)
-	if err != nil {
-		return err
-	}
-	if len(req.Replicas) >= len(details[req.Name].Partitions[req.Partition].Replicas) {
-		return nil
-	}
-	minISR, err := s.admin.MinISRWith(ctx, req.Name, len(req.Replicas))
-	if err == nil && len(req.Replicas) < minISR {
-		return invalidf("topic %s has min.insync.replicas=%d; keep that many replicas, or lower it first",
-			req.Name, minISR)
-	}
-	return err
+	return nil, s.admin.StartMoves(ctx, plan)
 }
 
 // trimTopic deletes all records of a topic. PlanTrim refuses internal topics.

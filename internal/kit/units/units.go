@@ -154,6 +154,16 @@ func (k Kind) Format(n int64) string {
 	return strconv.FormatInt(n, 10)
 }
 
+// FormatValue returns the value of a config or a quota with the largest unit that divides it. A value
+// that is no whole number is returned as it is.
+func FormatValue(key, value string) string {
+	n, err := strconv.ParseInt(value, 10, 64)
+	if err != nil || KindOf(key) == Count {
+		return value
+	}
+	return KindOf(key).Format(n)
+}
+
 // ParseDuration parses a duration, which needs a unit unless it is 0. It may be negative, and
 // saturates at about 292 years.
 func ParseDuration(text string) (time.Duration, error) {

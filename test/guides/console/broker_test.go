@@ -56,12 +56,20 @@ func TestChangeReplicas(t *testing.T) {
 	b := openTab(t, "http://"+nodes[0].HTTP)
 	b.visit("/topic?name=orders&tab=partitions", "Replication factor 3")
 	b.click("Change replicas")
-	for replicas, message := range map[string]string{"1": "min.insync.replicas=2", "1, 9": "INVALID_REPLICA"} {
+	for replicas, message := range map[string]string{
+		"1":    "min.insync.replicas is 2",
+		"1, 9": "Broker 9 is not registered",
+		"1, 1": "names a broker twice",
+	} {
 		b.fill("replicas", replicas)
 		b.click("Reassign")
 		b.see(message)
 	}
 	b.fill("replicas", "3, 1")
+	b.click("Reassign")
+	b.see("and so survive fewer failures")
+	b.inspect("risk")
+	b.acceptRisk()
 	b.click("Reassign")
 	b.see("Replication factor 2")
 	topics, err := connect(t, nodes[0].Address).admin.ListTopics(t.Context(), "orders")

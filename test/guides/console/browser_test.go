@@ -168,6 +168,9 @@ func (tb *tab) fill(pairs ...string) {
 	}
 }
 
+// acceptRisk checks the box with which a form overrides a refusal.
+func (tb *tab) acceptRisk() { tb.t.Helper(); tb.clickOn("[name=accepted]", "") }
+
 func sleeper() utils.Sleeper {
 	return utils.BackoffSleeper(20*time.Millisecond, 250*time.Millisecond, nil)
 }

@@ -19,9 +19,15 @@ func TestConnectors(t *testing.T) {
 	client, err := kgo.NewClient(kgo.SeedBrokers(node.Address))
 	must(t, err)
 	defer client.Close()
-	_, err = kadm.NewClient(client).CreateTopic(t.Context(), 1, 1, nil, admin.Postgres.StatusTopic())
-	must(t, err)
-	report, err := json.Marshal(admin.ConnectorStatus{
+	report := func(system admin.ConnectorSystem, status admin.ConnectorStatus) {
+		_, err := kadm.NewClient(client).CreateTopic(t.Context(), 1, 1, nil, system.StatusTopic())
+		must(t, err)
+		value, err := json.Marshal(status)
+		must(t, err)
+		record := &kgo.Record{Topic: system.StatusTopic(), Key: []byte(status.Name), Value: value}
+		must(t, client.ProduceSync(t.Context(), record).FirstErr())
+	}
+	report(admin.Postgres, admin.ConnectorStatus{
 		Kind:             admin.ConnectorSource,
 		Name:             "shop",
 		State:            admin.ConnectorStopped,
@@ -30,10 +36,16 @@ func TestConnectors(t *testing.T) {
 		RetainedWALBytes: new(int64(3 << 20)),
 		Tables:           []admin.ConnectorTable{{Table: "public.orders", Topic: "orders", State: "copying", Rows: 5, RowsEstimate: 9}},
 	})
-	must(t, err)
-	record := &kgo.Record{Topic: admin.Postgres.StatusTopic(), Key: []byte("shop"), Value: report}
-	must(t, client.ProduceSync(t.Context(), record).FirstErr())
+	report(admin.Iceberg, admin.ConnectorStatus{
+		Kind:     admin.ConnectorSink,
+		Name:     "lake",
+		State:    admin.ConnectorStopped,
+		Error:    "the catalog refuses the token",
+		Database: "s3://acme/lake",
+		Time:     time.Now(),
+	})
 	b.visitAll("", "connectors|the slot is gone")
-	b.see("shop source stopped", "3.0 MiB", "5 of about 9")
+	b.see("shop PostgreSQL source stopped", "3.0 MiB", "5 of about 9")
+	b.see("lake Iceberg sink stopped s3://acme/lake", "the catalog refuses the token")
 	b.inspect("connectors")
 }

@@ -236,8 +236,7 @@ function createDialog(operations, { principal, topic }) {
       preview,
     ],
     async submit(values) {
-      const name = values.principal.trim();
-      const who = { principal: name.includes(':') ? name : `User:${name}`, host: values.host.trim() };
+      const who = { principal: values.principal.trim(), host: values.host.trim() };
       const acls = presets[values.preset].acls(values).map((acl) => ({ ...acl, ...who }));
       if (!acls.length) throw new Error('enter the name of a resource');
       await post('acl/create', acls);

@@ -7,8 +7,8 @@ export const get = (path, params) => request(url(`api/${path}`, params), { heade
 export const post = (path, body = {}) =>
   request(url(`api/${path}`), { method: 'POST', headers, body: stringify(body) });
 
-// request throws an Error with the server's message, hint and status. An incomplete list has
-// the property warning.
+// request throws an Error with the server's message, hint and status, and with isRisk if the user may
+// override it. An incomplete list has the property warning.
 async function request(address, options) {
   const response = await fetch(address, options).catch(() => {
     throw new Error('the broker that serves this console does not respond');
@@ -18,5 +18,5 @@ async function request(address, options) {
   const warning = response.headers.get('X-Moldau-Warning');
   if (response.ok && isJSON) return warning ? Object.assign(body, { warning }) : body;
   if (response.status === 401 && !address.endsWith('/login')) dispatchEvent(new Event('loggedout'));
-  throw Object.assign(new Error(body.message), { hint: body.hint, status: response.status });
+  throw Object.assign(new Error(body.message), { hint: body.hint, isRisk: body.isRisk, status: response.status });
 }

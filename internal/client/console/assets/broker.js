@@ -167,12 +167,8 @@ function logDirTable() {
   });
 }
 
-// Changing these can delete records.
-const destructiveKeys = /^(log\.(local\.)?retention\.|log\.cleanup\.policy|unclean\.)/;
-
 function editDialog(id, entry) {
   const { key, source } = entry;
-  const danger = destructiveKeys.test(key);
   const scope = select('scope', [
     ['broker', `Broker ${id}`],
     ['cluster', 'All brokers'],
@@ -181,17 +177,15 @@ function editDialog(id, entry) {
   dialog({
     title: `Edit ${key}`,
     action: 'Save',
-    danger,
     content: [
       valueField(entry),
       field('Applies to', scope, 'The value for one broker overrides that for all.'),
       ['broker', 'cluster'].includes(source) && checkbox('Remove the value instead', { name: 'reset' }),
-      danger && h('p', h('strong', 'This setting can delete records of every topic that does not override it.')),
     ],
     async submit(values) {
       if (entry.sensitive && !values.value && !values.reset) throw new Error('enter the new value');
       const name = values.scope === 'broker' ? id : '';
-      await post('broker/config', { name, key, value: values.reset ? null : values.value });
+      await post('broker/config', { name, key, value: values.reset ? null : values.value, accepted: values.accepted });
       return `Saved ${key}`;
     },
   });

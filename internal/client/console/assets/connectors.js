@@ -1,8 +1,9 @@
-// The PostgreSQL connectors, from the reports that they write to a topic.
+// The PostgreSQL connectors and the Iceberg sinks, from the reports that they write to a topic.
 import { get } from './api.js';
 import { bytes, h, number, time, topicLink } from './dom.js';
 import { badge, notice, numeric, slot, table } from './widgets.js';
 
+const systems = { pg: 'PostgreSQL', iceberg: 'Iceberg' };
 const tones = { running: 'good', stalled: 'warn', retrying: 'warn', stopped: 'bad', down: 'bad' };
 
 function rows(t) {
@@ -17,12 +18,12 @@ export function connectorsPage(page) {
   );
   const connectors = table({
     filter: 'Filter connectors',
-    none: ['No connectors', 'Start one with moldau pg source or moldau pg sink.'],
+    none: ['No connectors', 'Start one with moldau pg source, moldau pg sink or moldau iceberg sink.'],
     columns: [
       { name: 'Connector', value: (c) => c.name },
       { name: 'Kind', value: (c) => c.kind },
       { name: 'State', value: (c) => c.state, cell: (c) => badge(c.state, tones[c.state]) },
-      { name: 'Database', value: (c) => c.database },
+      { name: 'Location', value: (c) => c.database },
       { name: 'Host', value: (c) => c.host },
       numeric('Copies', (c) => c.copies),
       numeric('Retained WAL', (c) => c.retainedWalBytes, bytes),
@@ -42,13 +43,14 @@ export function connectorsPage(page) {
       numeric('Dead letters', (t) => t.deadLetters),
     ],
   });
-  page.setHeader({ title: 'PostgreSQL connectors' });
+  page.setHeader({ title: 'Connectors' });
   page.show(errors, connectors, tables);
   page.poll(async () => {
-    const all = await get('connectors');
-    const allTables = all.flatMap((c) => (c.tables ?? []).map((t) => ({ ...t, connector: c.name })));
+    const all = (await get('connectors')).map((c) => ({ ...c, kind: `${systems[c.system]} ${c.kind}` }));
+    const subjectOf = (c) => `${c.name} (${c.kind})`; // a source and its sink often have the same name
+    const allTables = all.flatMap((c) => (c.tables ?? []).map((t) => ({ ...t, connector: subjectOf(c) })));
     const reports = [
-      ...all.map(({ name, error, hint }) => ({ subject: name, error, hint })),
+      ...all.map((c) => ({ subject: subjectOf(c), error: c.error, hint: c.hint })),
       ...allTables.map((t) => ({ subject: `${t.connector}: ${t.table}`, error: t.error })),
       ...allTables.map((t) => ({ subject: `${t.connector}: ${t.table}`, error: t.warning, tone: 'warn' })),
     ];

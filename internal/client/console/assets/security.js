@@ -65,7 +65,7 @@ export function quotasPage(page) {
       title: 'Remove quota?',
       action: 'Remove quota',
       text: `${key} no longer applies to ${describe(entity)}.`,
-      submit: () => post('quota/change', { entity, remove: [key] }).then(() => 'Removed the quota'),
+      submit: () => post('quota/delete', { entity, keys: [key] }).then(() => 'Removed the quota'),
     });
   const list = table({
     filter: 'Filter quotas',
@@ -121,7 +121,7 @@ function quotaDialog() {
       h('small', 'Byte rates are in bytes per second, and every limit applies to each broker separately.'),
     ],
     submit: (v) =>
-      post('quota/change', { entity: { [v.type]: v.name || null }, set: { [v.key]: +v.value } }).then(
+      post('quota/set', { entity: { [v.type]: v.name || null }, quotas: { [v.key]: +v.value } }).then(
         () => 'Set the quota',
       ),
   });

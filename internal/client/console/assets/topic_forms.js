@@ -93,7 +93,7 @@ export function createTopicDialog(page) {
     title: 'Create topic',
     action: 'Create',
     content: [
-      field('Name', input('name', { required: true, maxlength: 249 })),
+      field('Name', input('name', { required: true })),
       h('div.row', field('Partitions', count('partitions')), field('Replication factor', count('replication'))),
       retention,
       field(
@@ -121,23 +121,16 @@ export function createTopicDialog(page) {
   });
 }
 
-// Changing these can delete records.
-const destructiveKeys = /^(retention\.|cleanup\.policy|unclean\.|local\.retention\.|remote\.storage\.enable)/;
-
 export function editConfigDialog(name, entry) {
   const { key, source } = entry;
-  const danger = destructiveKeys.test(key);
   dialog({
     title: `Edit ${key}`,
     action: 'Save',
-    danger,
-    content: [
-      valueField(entry),
-      source === 'topic' && checkbox('Use the broker’s default instead', { name: 'reset' }),
-      danger && h('p', h('strong', 'This setting can delete records of the topic, which cannot be undone.')),
-    ],
-    submit: (values) =>
-      post('topic/config', { name, key, value: values.reset ? null : values.value }).then(() => `Saved ${key}`),
+    content: [valueField(entry), source === 'topic' && checkbox('Use the broker’s default instead', { name: 'reset' })],
+    async submit({ value, reset, accepted }) {
+      await post('topic/config', { name, key, value: reset ? null : value, accepted });
+      return `Saved ${key}`;
+    },
   });
 }
 
@@ -154,8 +147,8 @@ export function replicasDialog(name, { partition, replicas }) {
         'New replicas copy the partition without a rate limit. The old ones are deleted when the new ones are in sync.',
       ),
     ],
-    async submit() {
-      await post('topic/replicas', { name, partition, replicas: brokers.value.split(',').map(Number) });
+    async submit({ accepted }) {
+      await post('topic/replicas', { name, partition, replicas: brokers.value.split(',').map(Number), accepted });
       return `Started the reassignment of partition ${partition}`;
     },
   });

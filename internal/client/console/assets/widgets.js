@@ -197,7 +197,8 @@ export const select = (name, options, attributes) =>
     options.map((o) => (Array.isArray(o) ? h('option', { value: o[0] }, o[1]) : h('option', o))),
   );
 
-// form returns a form that calls submit with its values by name, and shows an error that it throws.
+// form returns a form that calls submit with its values by name, and shows an error that it throws. If that
+// is a risk, and the user accepts it, the next values have it as accepted.
 export function form(content, buttons, submit) {
   const failure = h('div.slot');
   const element = h('form', content, failure, h('footer', buttons));
@@ -205,14 +206,21 @@ export function form(content, buttons, submit) {
     event.preventDefault();
     if (element.ariaBusy) return;
     element.ariaBusy = 'true';
+    const values = Object.fromEntries(new FormData(element));
     fill(failure);
     try {
-      await submit(Object.fromEntries(new FormData(element)));
+      await submit(values);
     } catch (error) {
-      fill(failure, errorNotice(error));
+      fill(failure, error.isRisk ? riskNotice(error.message) : errorNotice(error));
     }
     element.ariaBusy = null;
   });
+  return element;
+}
+
+function riskNotice(risk) {
+  const element = notice('warn', risk, checkbox('I accept this risk', { name: 'accepted', value: risk }));
+  element.role = 'alert';
   return element;
 }
 

@@ -1,0 +1,60 @@
+package admin
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"github.com/moldau/moldau/internal/core/access"
+)
+
+// QualifyPrincipal accepts the name of a user in the place of its principal: it turns alice into
+// User:alice.
+func QualifyPrincipal(name string) string {
+	kind, _, hasKind := strings.Cut(name, ":")
+	if !hasKind || strings.Contains(kind, "=") { // a distinguished name may contain a colon
+		return "User:" + name
+	}
+	return name
+}
+
+// CheckACL rejects an ACL that is invalid, or that the brokers would accept although it does not do
+// what it seems to.
+func CheckACL(a access.ACL) error {
+	if err := a.Check(); err != nil {
+		return &Error{Message: err.Error()}
+	}
+	return cmp.Or(CheckPrincipal(a.Principal), CheckHost(a.Host), CheckResourceName(a))
+}
+
+// CheckPrincipal rejects a principal that no client can have.
+func CheckPrincipal(principal string) error {
+	switch kind, name, _ := strings.Cut(principal, ":"); {
+	case principal == "User:":
+		return &Error{Message: "the name of the principal is empty"}
+	case kind != "User" && strings.EqualFold(kind, "User"):
+		return &Error{Message: fmt.Sprintf("%s matches no client, because principals are case-sensitive; write User:%s",
+			principal, name)}
+	}
+	return nil
+}
+
+// CheckHost rejects the host of an ACL unless it is the wildcard, an IP address or a CIDR range.
+func CheckHost(host string) error {
+	if host == access.Wildcard || access.ParseHost(host).IsValid() {
+		return nil
+	}
+	return &Error{Message: fmt.Sprintf("%q is not an IP address or a CIDR range; host names are not resolved", host)}
+}
+
+// CheckResourceName rejects a name such as orders*. Kafka treats an asterisk as a wildcard only if it
+// is the whole of a literal name.
+func CheckResourceName(a access.ACL) error {
+	isWildcard := a.Name == access.Wildcard && a.Pattern == access.Literal
+	if isWildcard || !strings.HasSuffix(a.Name, "*") {
+		return nil
+	}
+	return &Error{
+		Message: fmt.Sprintf("%q would match only a literal *; use a prefix without it, or the name * for all", a.Name),
+	}
+}

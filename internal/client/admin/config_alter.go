@@ -1,0 +1,100 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/kit/units"
+)
+
+// ConfigOp is an operation of IncrementalAlterConfigs (KIP-339).
+type ConfigOp = kmsg.IncrementalAlterConfigOp
+
+// The operations on a config.
+const (
+	ConfigSet      = kmsg.IncrementalAlterConfigOpSet
+	ConfigDelete   = kmsg.IncrementalAlterConfigOpDelete   // the resource inherits the value again
+	ConfigAppend   = kmsg.IncrementalAlterConfigOpAppend   // adds to a list
+	ConfigSubtract = kmsg.IncrementalAlterConfigOpSubtract // removes from a list
+)
+
+// ConfigChange changes one config of a resource. The zero Op sets it.
+type ConfigChange struct {
+	Key   string
+	Value string // as the brokers take it, without a unit; unused by ConfigDelete
+	Op    ConfigOp
+}
+
+// ParseConfigValue turns a value that a person has written, such as 7d, into one that the brokers
+// take. It fails only for a wrong unit, and leaves the other checks to the brokers.
+func ParseConfigValue(key, text string) (string, error) {
+	value, err := units.KindOf(key).Expand(text)
+	if err != nil {
+		return "", &Error{Message: fmt.Sprintf("%s: %v", key, err)}
+	}
+	return value, nil
+}
+
+// AlterConfigs applies the same changes to each named resource, atomically for each. The broker with
+// the empty name stands for the default of all brokers. A front end first shows what FindDataLoss
+// returns.
+func (cl *Client) AlterConfigs(
+	ctx context.Context, kind kmsg.ConfigResourceType, names []string, changes []ConfigChange,
+) error {
+	if err := cl.checkDeletedKeys(ctx, kind, names[0], changes); err != nil {
+		return err
+	}
+	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
+	for _, name := range names {
+		resource := kmsg.NewIncrementalAlterConfigsRequestResource()
+		resource.ResourceType, resource.ResourceName = kind, name
+		for _, change := range changes {
+			entry := kmsg.NewIncrementalAlterConfigsRequestResourceConfig()
+			entry.Name, entry.Op = change.Key, change.Op
+			entry.Value = change.newValue()
+			resource.Configs = append(resource.Configs, entry)
+		}
+		req.Resources = append(req.Resources, resource)
+	}
+	resp, err := req.RequestWith(ctx, cl.kafka)
+	if err != nil {
+		return TranslateFor(err, names[0])
+	}
+	cl.AwaitPropagation(ctx)
+	var errs []error
+	for _, r := range resp.Resources {
+		errs = append(errs, TranslateConfigError(r.ErrorCode, r.ErrorMessage, kind, r.ResourceName))
+	}
+	return errors.Join(errs...)
+}
+
+// newValue returns nil for a deletion.
+func (c ConfigChange) newValue() *string {
+	if c.Op == ConfigDelete {
+		return nil
+	}
+	return &c.Value
+}
+
+// checkDeletedKeys returns an error if changes deletes a key that is not a topic config. Brokers
+// ignore such a deletion, so a misspelled key would appear to succeed. Other resource types are not
+// checked, because brokers do not list all of their keys.
+func (cl *Client) checkDeletedKeys(
+	ctx context.Context, kind kmsg.ConfigResourceType, name string, changes []ConfigChange,
+) error {
+	var deleted []string
+	for _, change := range changes {
+		if change.Op == ConfigDelete {
+			deleted = append(deleted, change.Key)
+		}
+	}
+	if kind != kmsg.ConfigResourceTypeTopic || deleted == nil {
+		return nil
+	}
+	// DescribeConfigs fails if the topic lacks one of the requested keys.
+	_, err := cl.DescribeConfigs(ctx, kind, name, deleted, true /* withDefaults */)
+	return err
+}

@@ -1,0 +1,68 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+)
+
+// DeleteGroups deletes groups that have no members, with their committed offsets. It returns the
+// deleted ones, sorted, and the joined errors of the others. The result is nil if the whole request has
+// failed.
+func (cl *Client) DeleteGroups(ctx context.Context, names []string) ([]string, error) {
+	responses, err := cl.kadm.DeleteGroups(ctx, names...)
+	if err != nil {
+		return nil, Translate(err)
+	}
+	deleted := []string{}
+	var errs []error
+	for _, r := range responses.Sorted() {
+		if r.Err != nil {
+			errs = append(errs, GroupError(r.Group, r.Err))
+			continue
+		}
+		deleted = append(deleted, r.Group)
+	}
+	return deleted, errors.Join(errs...)
+}
+
+// DeleteOffsets deletes the committed offsets of a group of any type in some topics. It returns the
+// deleted offsets, and the joined errors of the others.
+func (cl *Client) DeleteOffsets(ctx context.Context, group string, topics []string) ([]GroupOffset, error) {
+	if cl.IsShareGroup(ctx, group) {
+		return cl.deleteShareOffsets(ctx, group, topics)
+	}
+	committed, err := cl.FetchCommittedOffsets(ctx, group)
+	if err != nil {
+		return nil, err
+	}
+	var errs []error
+	var partitions kadm.TopicsSet
+	for _, topic := range topics {
+		if len(committed[topic]) == 0 {
+			errs = append(errs, noOffsetsForTopic(group, topic))
+		}
+		for p := range committed[topic] {
+			partitions.Add(topic, p)
+		}
+	}
+	responses, err := cl.kadm.DeleteOffsets(ctx, group, partitions)
+	if err != nil {
+		return nil, errors.Join(append(errs, GroupError(group, err))...)
+	}
+	var deleted []GroupOffset
+	for _, topic := range slices.Sorted(maps.Keys(partitions)) {
+		for _, p := range slices.Sorted(maps.Keys(partitions[topic])) {
+			if err := responses[topic][p]; err != nil {
+				errs = append(errs, GroupError(group, TranslateFor(err, topic)))
+				continue
+			}
+			offset := GroupOffset{Group: group, Topic: topic, Partition: p, Offset: committed[topic][p]}
+			deleted = append(deleted, offset)
+		}
+	}
+	return deleted, errors.Join(errs...)
+}

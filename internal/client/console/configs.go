@@ -1,0 +1,60 @@
+package console
+
+import (
+	"context"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/config"
+)
+
+type configChange struct {
+	consent
+	Name, Key string
+	Value     *string // nil restores the default
+}
+
+func alterTopicConfig(ctx context.Context, s *session, req configChange) (any, error) {
+	return nil, alterConfig(ctx, s, kmsg.ConfigResourceTypeTopic, req)
+}
+
+// alterBrokerConfig changes the config of the broker whose ID is the name, or without a name the
+// default of all brokers.
+func alterBrokerConfig(ctx context.Context, s *session, req configChange) (any, error) {
+	return nil, alterConfig(ctx, s, kmsg.ConfigResourceTypeBroker, req)
+}
+
+func alterConfig(ctx context.Context, s *session, kind kmsg.ConfigResourceType, req configChange) error {
+	change := admin.ConfigChange{Key: req.Key, Op: admin.ConfigDelete}
+	if req.Value != nil {
+		value, err := admin.ParseConfigValue(req.Key, *req.Value)
+		if err != nil {
+			return err
+		}
+		change = admin.ConfigChange{Key: req.Key, Value: value}
+	}
+	names, changes := []string{req.Name}, []admin.ConfigChange{change}
+	for _, warning := range s.admin.FindDataLoss(ctx, kind, names, changes) { // at most one
+		if err := req.require(warning); err != nil {
+			return err
+		}
+	}
+	return s.admin.AlterConfigs(ctx, kind, names, changes)
+}
+
+type documentedConfig struct {
+	admin.ConfigEntry
+	Doc string `json:"doc"`
+}
+
+func documentConfigs(scope config.Scope, entries []admin.ConfigEntry) []documentedConfig {
+	documented := make([]documentedConfig, len(entries))
+	for i, e := range entries {
+		documented[i].ConfigEntry = e
+		if key, ok := config.Lookup(scope, e.Key); ok {
+			documented[i].Doc = key.Doc
+		}
+	}
+	return documented
+}
