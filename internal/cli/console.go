@@ -1,8 +1,8 @@
 package cli
 
 import (
-	"github.com/moldau/moldau/internal/client/console"
 	"github.com/moldau/moldau/internal/node/broker"
+	"github.com/moldau/moldau/internal/web/console"
 )
 
 // newConsole creates the web console for a broker. The console is a Kafka client, and the broker

@@ -1,8 +1,8 @@
 package cli
 
 import (
-	"github.com/moldau/moldau/internal/client/restproxy"
 	"github.com/moldau/moldau/internal/node/broker"
+	"github.com/moldau/moldau/internal/web/restproxy"
 )
 
 // newRESTProxy creates the REST proxy for a broker. The proxy uses a Kafka client library, so

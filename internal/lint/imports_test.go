@@ -31,18 +31,19 @@ type importRule struct {
 const (
 	anywhere = "."
 	// The packages that each layer adds to those below it.
-	upToKit   = ".$ internal/kit"
-	upToProto = upToKit + " internal/proto internal/config internal/schemaformat internal/security"
-	upToStore = upToProto + " internal/store"
-	upToCore  = upToStore + " internal/core"
-	pureCode  = ".$ internal/proto internal/config internal/schemaformat " +
+	upToKit    = ".$ internal/kit"
+	upToProto  = upToKit + " internal/proto internal/config internal/schemaformat internal/security"
+	upToStore  = upToProto + " internal/store"
+	upToCore   = upToStore + " internal/core"
+	upToClient = upToProto + " internal/client internal/core/access streams/serde"
+	pureCode   = ".$ internal/proto internal/config internal/schemaformat " +
 		"internal/kit/must internal/kit/redact internal/kit/saturate internal/kit/units"
 	// The layers between the runtime of the streams library and its typed API.
 	upToWindows = upToProto + " streams/serde$ streams/internal/data streams/internal/window"
 	upToCaches  = upToWindows + " streams/internal/taskrunner streams/internal/cache"
 	upToPlan    = upToCaches + " streams/internal/plan"
 	// clients are the directories whose code talks to brokers through the protocol.
-	clients = "bench iceberg internal/cli internal/client internal/testkit moldautest"
+	clients = "bench iceberg internal/cli internal/client internal/testkit internal/web moldautest"
 	// aboveRuntime are the packages of the streams library that handle decoded records.
 	aboveRuntime = "streams/internal/data streams/internal/window streams/internal/cache streams/internal/plan " +
 		"streams/internal/keycheck streams/internal/query streams/internal/operator"
@@ -173,7 +174,7 @@ var importRules = []importRule{
 	},
 	{
 		layer:          "internal/client",
-		mayImport:      upToProto + " internal/core/access streams/serde",
+		mayImport:      upToClient,
 		testsMayImport: anywhere,
 		reason:         "these are Kafka clients, so they cannot bypass ACLs and quotas, and work with Apache Kafka",
 	},
@@ -183,10 +184,15 @@ var importRules = []importRule{
 		reason:         "a load generator must not share code with the broker that it measures",
 	},
 	{
-		layer: "internal/cli",
-		mayImport: upToStore + " examples/pageviews internal/client internal/core/access internal/node/broker " +
-			"internal/tools streams",
-		reason: "the CLI acts as a client, starts a whole broker or runs an offline tool",
+		layer:          "internal/web",
+		mayImport:      upToClient,
+		testsMayImport: anywhere,
+		reason:         "a broker serves these, but they are Kafka clients with the permissions of their user",
+	},
+	{
+		layer:     "internal/cli",
+		mayImport: upToClient + " examples/pageviews internal/node/broker internal/store internal/tools internal/web streams",
+		reason:    "the CLI acts as a client, starts a whole broker or runs an offline tool",
 	},
 	{
 		layer:     "cmd",
@@ -345,7 +351,7 @@ var importRules = []importRule{
 
 	{
 		imports: "log$ os/exec os/signal",
-		notIn:   brokerCode + " internal/client/console internal/kit internal/security",
+		notIn:   brokerCode + " internal/web/console internal/kit internal/security",
 		reason:  "the broker logs through its caller's logger, starts no processes and stops through its context",
 	},
 	{
@@ -464,7 +470,7 @@ var importRules = []importRule{
 	},
 	{
 		imports: "github.com/go-json-experiment/json",
-		onlyIn:  "iceberg internal/client/postgres internal/client/recordjson internal/client/restproxy",
+		onlyIn:  "iceberg internal/client/postgres internal/client/recordjson internal/web/restproxy",
 		reason:  "the clients that convert records need strict and fast JSON; Go 1.27 has this as encoding/json/v2",
 	},
 	{

@@ -68,7 +68,9 @@ func checkSleeps(s *source, report reporter) {
 var (
 	// clientDirs are the packages under internal that are not part of the broker. They may start
 	// goroutines directly.
-	clientDirs = []string{"internal/cli", "internal/client", "internal/testkit", "internal/tools/tiertool"}
+	clientDirs = []string{
+		"internal/cli", "internal/client", "internal/testkit", "internal/tools/tiertool", "internal/web",
+	}
 	// synchronousDirs may use neither goroutines nor channels.
 	synchronousDirs = []string{
 		"internal/config", "internal/core", "internal/proto", "internal/schemaformat", "internal/store",
@@ -107,7 +109,7 @@ func checkConcurrency(s *source, report reporter) {
 }
 
 // frontEndDirs may change a cluster only through the packages of internal/client.
-var frontEndDirs = []string{"internal/cli", "internal/client/console"}
+var frontEndDirs = []string{"internal/cli", "internal/web"}
 
 // changingVerb matches the methods of kadm and the requests of kmsg that change a cluster.
 var changingVerb = regexp.MustCompile(`^(New(Ptr)?)?(Incremental)?(Alter|Create|Delete|Elect|Update|Commit)`)
