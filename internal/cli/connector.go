@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/client/admin"
-	"github.com/moldau/moldau/internal/client/connector"
+	"github.com/moldau/moldau/internal/connector"
 )
 
 // connectorName matches the names that can be part of the name of a replication slot or a namespace.

@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/client/admin"
-	"github.com/moldau/moldau/internal/client/connector"
 	"github.com/moldau/moldau/internal/client/recordjson"
+	"github.com/moldau/moldau/internal/connector"
 	"github.com/moldau/moldau/internal/kit/redact"
 )
 

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/client/admin"
-	"github.com/moldau/moldau/internal/client/postgres"
+	"github.com/moldau/moldau/internal/connector/postgres"
 )
 
 func newPostgres(c *cli) *cobra.Command {

@@ -9,9 +9,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/client/admin"
-	"github.com/moldau/moldau/internal/client/connector"
-	"github.com/moldau/moldau/internal/client/postgres/sink"
 	"github.com/moldau/moldau/internal/client/recordjson"
+	"github.com/moldau/moldau/internal/connector"
+	"github.com/moldau/moldau/internal/connector/postgres/sink"
 )
 
 func newPostgresSink(c *cli) *cobra.Command {

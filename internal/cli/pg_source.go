@@ -13,10 +13,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/client/admin"
-	"github.com/moldau/moldau/internal/client/connector"
-	"github.com/moldau/moldau/internal/client/postgres/source"
 	"github.com/moldau/moldau/internal/client/recordjson"
 	"github.com/moldau/moldau/internal/client/schemas"
+	"github.com/moldau/moldau/internal/connector"
+	"github.com/moldau/moldau/internal/connector/postgres/source"
 )
 
 type sourceOptions struct {

@@ -43,7 +43,7 @@ const (
 	upToCaches  = upToWindows + " streams/internal/taskrunner streams/internal/cache"
 	upToPlan    = upToCaches + " streams/internal/plan"
 	// clients are the directories whose code talks to brokers through the protocol.
-	clients = "bench iceberg internal/cli internal/client internal/testkit internal/web moldautest"
+	clients = "bench iceberg internal/cli internal/client internal/connector internal/testkit internal/web moldautest"
 	// aboveRuntime are the packages of the streams library that handle decoded records.
 	aboveRuntime = "streams/internal/data streams/internal/window streams/internal/cache streams/internal/plan " +
 		"streams/internal/keycheck streams/internal/query streams/internal/operator"
@@ -190,9 +190,16 @@ var importRules = []importRule{
 		reason:         "a broker serves these, but they are Kafka clients with the permissions of their user",
 	},
 	{
-		layer:     "internal/cli",
-		mayImport: upToClient + " examples/pageviews internal/node/broker internal/store internal/tools internal/web streams",
-		reason:    "the CLI acts as a client, starts a whole broker or runs an offline tool",
+		layer:          "internal/connector",
+		mayImport:      upToClient,
+		testsMayImport: anywhere,
+		reason:         "a connector is a Kafka client in a process of its own",
+	},
+	{
+		layer: "internal/cli",
+		mayImport: upToClient + " examples/pageviews internal/connector internal/node/broker internal/store " +
+			"internal/tools internal/web streams",
+		reason: "the CLI acts as a client, starts a whole broker or runs an offline tool",
 	},
 	{
 		layer:     "cmd",
@@ -201,7 +208,7 @@ var importRules = []importRule{
 	},
 	{
 		layer:     "iceberg",
-		mayImport: upToKit + " internal/cli internal/client internal/store/objectstore streams/serde",
+		mayImport: upToKit + " internal/cli internal/client internal/connector internal/store/objectstore streams/serde",
 		reason:    "the Iceberg sink is a Kafka client",
 	},
 	{
@@ -420,7 +427,7 @@ var importRules = []importRule{
 	},
 	{
 		imports: "github.com/twmb/avro",
-		onlyIn:  "iceberg internal/client/postgres internal/schemaformat streams/serde/registry/avro",
+		onlyIn:  "iceberg internal/connector/postgres internal/schemaformat streams/serde/registry/avro",
 		reason:  "applications without Avro must not link it",
 	},
 	{
@@ -470,7 +477,7 @@ var importRules = []importRule{
 	},
 	{
 		imports: "github.com/go-json-experiment/json",
-		onlyIn:  "iceberg internal/client/postgres internal/client/recordjson internal/web/restproxy",
+		onlyIn:  "iceberg internal/connector/postgres internal/client/recordjson internal/web/restproxy",
 		reason:  "the clients that convert records need strict and fast JSON; Go 1.27 has this as encoding/json/v2",
 	},
 	{
@@ -485,7 +492,7 @@ var importRules = []importRule{
 	},
 	{
 		imports: "github.com/jackc",
-		onlyIn:  "bench/postgres internal/client/postgres",
+		onlyIn:  "bench/postgres internal/connector/postgres",
 		reason:  "only the connectors talk to PostgreSQL",
 	},
 	{

@@ -69,7 +69,8 @@ var (
 	// clientDirs are the packages under internal that are not part of the broker. They may start
 	// goroutines directly.
 	clientDirs = []string{
-		"internal/cli", "internal/client", "internal/testkit", "internal/tools/tiertool", "internal/web",
+		"internal/cli", "internal/client", "internal/connector", "internal/testkit", "internal/tools/tiertool",
+		"internal/web",
 	}
 	// synchronousDirs may use neither goroutines nor channels.
 	synchronousDirs = []string{

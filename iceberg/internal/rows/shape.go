@@ -7,7 +7,7 @@ import (
 
 	"github.com/apache/iceberg-go"
 
-	"github.com/moldau/moldau/internal/client/connector"
+	"github.com/moldau/moldau/internal/connector"
 )
 
 type kind string

@@ -9,8 +9,8 @@ import (
 
 	"github.com/apache/iceberg-go"
 
-	"github.com/moldau/moldau/internal/client/connector"
-	"github.com/moldau/moldau/internal/client/postgres"
+	"github.com/moldau/moldau/internal/connector"
+	"github.com/moldau/moldau/internal/connector/postgres"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"github.com/apache/iceberg-go/table"
 
 	"github.com/moldau/moldau/iceberg/internal/rows"
-	"github.com/moldau/moldau/internal/client/connector"
+	"github.com/moldau/moldau/internal/connector"
 )
 
 const replaceHint = "--replace-columns, which keeps the earlier values in a column with the suffix _old"

@@ -9,7 +9,7 @@ import (
 	"github.com/apache/iceberg-go/table"
 
 	"github.com/moldau/moldau/iceberg/internal/rows"
-	"github.com/moldau/moldau/internal/client/connector"
+	"github.com/moldau/moldau/internal/connector"
 )
 
 // convertColumn rewrites the table with another type for a field. Iceberg cannot change that type, so a

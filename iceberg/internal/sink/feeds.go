@@ -8,7 +8,7 @@ import (
 	"sync"
 
 	"github.com/moldau/moldau/iceberg/internal/rows"
-	"github.com/moldau/moldau/internal/client/connector"
+	"github.com/moldau/moldau/internal/connector"
 	"github.com/moldau/moldau/internal/kit/env"
 )
 

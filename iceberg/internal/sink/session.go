@@ -13,7 +13,7 @@ import (
 	"github.com/moldau/moldau/iceberg/internal/rows"
 	"github.com/moldau/moldau/iceberg/internal/warehouse"
 	"github.com/moldau/moldau/internal/client/admin"
-	"github.com/moldau/moldau/internal/client/connector"
+	"github.com/moldau/moldau/internal/connector"
 )
 
 const (

@@ -23,7 +23,7 @@ import (
 	"github.com/moldau/moldau/iceberg/internal/rows"
 	"github.com/moldau/moldau/iceberg/internal/warehouse"
 	"github.com/moldau/moldau/internal/client/admin"
-	"github.com/moldau/moldau/internal/client/connector"
+	"github.com/moldau/moldau/internal/connector"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/store/objectstore"
 )

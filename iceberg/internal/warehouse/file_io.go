@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/moldau/moldau/internal/client/connector"
+	"github.com/moldau/moldau/internal/connector"
 	"github.com/moldau/moldau/internal/kit/redact"
 
 	icebergio "github.com/apache/iceberg-go/io"

@@ -12,7 +12,7 @@ import (
 	"github.com/apache/iceberg-go"
 	"github.com/apache/iceberg-go/table"
 
-	"github.com/moldau/moldau/internal/client/connector"
+	"github.com/moldau/moldau/internal/connector"
 )
 
 func TestOnlyGlueGetsALocation(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	icebergio "github.com/apache/iceberg-go/io"
 	lru "github.com/hashicorp/golang-lru/v2"
 
-	"github.com/moldau/moldau/internal/client/connector"
+	"github.com/moldau/moldau/internal/connector"
 	"github.com/moldau/moldau/internal/store/objectstore"
 )
 

@@ -1,0 +1,290 @@
+package source
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"reflect"
+	"slices"
+
+	"github.com/moldau/moldau/internal/connector/postgres"
+)
+
+// compareCatalog compares the definition of each table with the stored one, to find the statements
+// that replication does not send. It never keeps a change from being written:
+//
+//   - If changes may be missing, or keys have changed, the table is copied again.
+//   - If only the values of old rows may have changed, the table gets a warning.
+//   - If PostgreSQL cannot send its changes, it waits with a problem, and is copied when that is fixed.
+func (s *session) compareCatalog(ctx context.Context) error {
+	// The version is read first, so that it differs next time if a migration comes in between.
+	version, err := s.readCatalogVersion(ctx)
+	if err != nil {
+		return err
+	}
+	isUnchanged := version == s.catalogVersion
+	s.catalogVersion = version
+	return s.compareTables(ctx, func(t *table) bool {
+		if t.current == nil {
+			return s.isListed(t.Name)
+		}
+		// The version covers neither the role's rights nor composite types.
+		isComposite := func(c column) bool { return c.FieldLayout != "" }
+		return !isUnchanged || t.needsCopy() || slices.ContainsFunc(t.current.Columns, isComposite)
+	})
+}
+
+// readCatalogVersion returns a checksum of the transactions that have written the catalog entries of
+// the tables. It costs a small part of reading their definitions.
+func (s *session) readCatalogVersion(ctx context.Context) (version string, err error) {
+	const query = `SELECT sum(hashtextextended(xmin::text, 0))::text FROM (
+		SELECT xmin FROM pg_class WHERE oid = ANY ($1)
+		UNION ALL SELECT xmin FROM pg_attribute WHERE attrelid = ANY ($1) AND attnum > 0
+		UNION ALL SELECT xmin FROM pg_index WHERE indrelid = ANY ($1)
+		UNION ALL SELECT xmin FROM pg_inherits WHERE inhparent = ANY ($1)
+		UNION ALL SELECT xmin FROM pg_depend WHERE refclassid = 'pg_publication'::regclass
+		UNION ALL SELECT xmin FROM pg_publication
+		UNION ALL SELECT xmin FROM pg_namespace
+		UNION ALL SELECT xmin FROM pg_enum) entries`
+	var oids []uint32
+	for _, t := range s.tables {
+		if t.current != nil {
+			oids = append(oids, t.current.partOIDs()...)
+		}
+	}
+	if err := s.db.QueryRow(ctx, query, oids).Scan(&version); err != nil {
+		return "", fmt.Errorf("read the version of the catalog: %w", err)
+	}
+	return version, nil
+}
+
+// compareTables compares the new tables, and those that may have changed.
+func (s *session) compareTables(ctx context.Context, mayHaveChanged func(*table) bool) error {
+	p, err := s.readPublication(ctx)
+	if err != nil {
+		return err
+	}
+	found, err := s.discoverTables(ctx)
+	if err != nil {
+		return err
+	}
+	reported := map[*table]postgres.Findings{}
+	for _, t := range s.tables {
+		reported[t] = s.findingsOf(t)
+	}
+	if err := s.checkNewTopics(ctx); err != nil {
+		return err
+	}
+	for _, t := range s.tablesWhere(func(t *table) bool { return mayHaveChanged(t) || slices.Contains(found, t) }) {
+		current, err := s.readDefinition(ctx, s.db, t)
+		if err != nil {
+			return err
+		}
+		if !reflect.DeepEqual(current, t.current) {
+			t.current = current
+			t.copyAfter = 0
+		}
+		if err := s.inheritExclusions(ctx, t); err != nil {
+			return err
+		}
+		if err := s.compareTable(ctx, t, p); err != nil {
+			return err
+		}
+		t.findings = s.checkTable(t, t.current, p)
+		s.keepFirstChanges(t)
+		known := slices.Concat(reported[t], s.olderRecordsWarning(t)) // warn has logged that
+		isKnown := func(f postgres.Finding) bool { return slices.Contains(known, f) }
+		s.logFindings(slices.DeleteFunc(s.findingsOf(t), isKnown))
+	}
+	return nil
+}
+
+func (s *session) compareTable(ctx context.Context, t *table, p publication) error {
+	known, next := &t.Definition, t.current
+	if next == nil && t.Layout.Topic != "" && !t.Layout.IsDropped {
+		t.Layout.IsDropped = true
+		t.hasUnsavedState = true
+	}
+	switch {
+	case next == nil && (t.Phase != phaseResyncing || t.Copy != nil || t.SkipsCopy):
+		// When it appears, its topic gets all changes from when it is published, and a copy.
+		t.SkipsCopy = false
+		t.awaitCopy()
+	case t.awaitsCopy(): // there is nothing to compare
+	case next.OID != known.OID:
+		s.requestCopy(t, "it was replaced by another table of the same name")
+	case !known.Membership.isSame(next.Membership):
+		s.requestCopy(t, "the publication was altered")
+	case s.checkTable(t, next, p).Err() != nil:
+		s.requestCopy(t, "some of its changes cannot be followed")
+	case !reflect.DeepEqual(known, next) || t.Layout.Topic == "":
+		return s.adoptDefinition(ctx, t, next)
+	}
+	return nil
+}
+
+// adoptDefinition replaces the stored definition of a table that is still the same, and published.
+func (s *session) adoptDefinition(ctx context.Context, t *table, next *definition) error {
+	known := &t.Definition
+	key, err := s.fieldsOf(ctx, next.keyColumns())
+	if err != nil {
+		return err
+	}
+	s.noteKeyForm(t, describeKeyForm(key, s.Encoding), t.KeySchemaID)
+	if known.mayHaveOtherKeys(next) {
+		s.requestCopy(t, "the values of its key may have changed")
+	}
+	if cause := cmp.Or(known.columnDifference(next), known.orderDifference(next)); cause != "" && t.Copy != nil {
+		s.requestCopy(t, cause) // a copy must end equal to the table
+	}
+	if t.awaitsCopy() {
+		return nil // the changes that are still to be read need the old key
+	}
+	attached, err := s.attachedRows(ctx, known, next)
+	if err != nil {
+		return err
+	}
+	if cause := cmp.Or(known.columnDifference(next), known.partitionDifference(next), attached); cause != "" {
+		s.warn(t, cause)
+	}
+	return s.setDefinition(ctx, t, next)
+}
+
+func (s *session) setDefinition(ctx context.Context, t *table, d *definition) error {
+	fields, err := s.fieldsOf(ctx, d.writtenColumns())
+	if err != nil {
+		return err
+	}
+	t.Definition = *d
+	t.Layout.Topic = t.topic
+	t.Layout.IsDropped = false
+	t.Layout.Key = namesOf(d.keyColumns())
+	t.Layout.Columns = nil
+	for _, f := range fields {
+		column := postgres.LayoutColumn{Name: f.name, Type: f.typeName, BuiltInType: f.builtInTypeName}
+		t.Layout.Columns = append(t.Layout.Columns, column)
+	}
+	for _, c := range d.Columns {
+		if c.ExcludedAs != "" && !slices.Contains(t.EverExcluded, c.Name) {
+			t.EverExcluded = append(t.EverExcluded, c.Name)
+		}
+	}
+	t.hasUnsavedState = true
+	return nil
+}
+
+// orderDifference says why the rows may be in another order under next, or returns "".
+func (d *definition) orderDifference(next *definition) string {
+	for _, c := range d.keyColumns() {
+		if next.column(c.Number).Collation != c.Collation {
+			return fmt.Sprintf("the column %s has another collation", c.Name)
+		}
+	}
+	return ""
+}
+
+// mayHaveOtherKeys reports whether a statement may have changed the values of a key column. A wider
+// integer does not count, because that migration is common and concerns the largest tables.
+func (d *definition) mayHaveOtherKeys(next *definition) bool {
+	isRewritten := len(d.rewrittenParts(next)) > 0
+	for _, c := range d.keyColumns() {
+		now := next.column(c.Number)
+		isWidened := now.Type != c.Type && isInteger(now.Type) && isInteger(c.Type)
+		if !isWidened && c.difference(now, isRewritten) != "" {
+			return true
+		}
+	}
+	return false
+}
+
+// columnDifference says why the fields of old rows may differ under next, or returns "".
+func (d *definition) columnDifference(next *definition) string {
+	isRewritten := len(d.rewrittenParts(next)) > 0
+	for _, c := range d.writtenColumns() {
+		if difference := c.difference(next.column(c.Number), isRewritten); difference != "" {
+			return difference
+		}
+	}
+	for _, c := range next.writtenColumns() {
+		before := d.column(c.Number)
+		isNew := before.Number == 0
+		mayHaveValues := c.HasInitialValue || isRewritten // a volatile default rewrites the table
+		if before.isLeftOut() || (isNew && mayHaveValues) {
+			return fmt.Sprintf("the column %s was added with values for the existing rows", c.Name)
+		}
+	}
+	return ""
+}
+
+// difference says why the values of a column may have changed, or returns "".
+func (c column) difference(now column, isRewritten bool) string {
+	// VACUUM FULL also replaces the files. It alters only the columns that have an initial value.
+	isAltered := now.declaredType != c.declaredType || (now.Version != c.Version && !c.HasInitialValue)
+	staysText := isText(c.Type) && isText(now.Type)
+	switch {
+	case now.Number == 0 || now.isLeftOut():
+		return fmt.Sprintf("the column %s was dropped or left out", c.Name)
+	case now.Name != c.Name:
+		return fmt.Sprintf("the column %s was renamed to %s", c.Name, now.Name)
+	case isAltered && isRewritten, now.Type != c.Type && !staysText:
+		return fmt.Sprintf("the column %s was converted", c.Name)
+	case now.FieldLayout != c.FieldLayout:
+		return fmt.Sprintf("a composite type in the column %s has gained or lost a field", c.Name)
+	}
+	for oid, label := range c.EnumLabels {
+		if now.EnumLabels[oid] != label {
+			return fmt.Sprintf("the value %s of the column %s was renamed", label, c.Name)
+		}
+	}
+	return ""
+}
+
+// partitionDifference says why rows may have left a partitioned table without a change, or returns "".
+func (d *definition) partitionDifference(next *definition) string {
+	leaves := 0
+	for _, p := range d.Parts {
+		if now := next.part(p.OID); now == nil || now.AttachedBy != p.AttachedBy {
+			return fmt.Sprintf("the partition %s was detached or dropped", p.Name)
+		}
+		if p.Kind == kindTable {
+			leaves++
+		}
+	}
+	// Replication sends the TRUNCATE of a whole table, but not that of a partition.
+	rewritten := d.rewrittenParts(next)
+	isWholeTable := d.Kind == kindTable || (len(rewritten) == leaves && leaves > 1)
+	if len(rewritten) > 0 && !isWholeTable {
+		return fmt.Sprintf("the partition %s was truncated or rewritten", rewritten[0].Name)
+	}
+	return ""
+}
+
+// rewrittenParts returns the parts that have another file in next.
+func (d *definition) rewrittenParts(next *definition) (parts []part) {
+	for _, p := range d.Parts {
+		if now := next.part(p.OID); now != nil && now.File != p.File {
+			parts = append(parts, p)
+		}
+	}
+	return parts
+}
+
+// attachedRows says which new partition may have brought rows, or returns "".
+func (s *session) attachedRows(ctx context.Context, known, next *definition) (string, error) {
+	const query = "SELECT EXISTS (SELECT FROM pg_partition_tree($1::oid) WHERE pg_relation_size(relid) > 0)"
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	for _, p := range next.Parts {
+		if p.WasAlwaysPartition || known.part(p.OID) != nil {
+			continue
+		}
+		var hasRows bool
+		if err := s.db.QueryRow(ctx, query, p.OID).Scan(&hasRows); err != nil {
+			return "", fmt.Errorf("read the size of %s: %w", p.Name, err)
+		}
+		if hasRows {
+			return fmt.Sprintf("the partition %s was attached, and may have had rows", p.Name), nil
+		}
+	}
+	return "", nil
+}
