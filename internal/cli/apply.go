@@ -199,11 +199,11 @@ func (c *cli) connectToApply(ctx context.Context) (apply.Cluster, error) {
 		return apply.Cluster{}, err
 	}
 	return apply.Cluster{
-		Kafka:     cl.Client,
-		Registry:  c.connectToRegistry,
-		Connector: cl.connector,
-		Address:   cl.OptValue(kgo.SeedBrokers).([]string)[0],
-		Username:  t.login.Username,
+		Kafka:    cl.Client,
+		Registry: c.connectToRegistry,
+		Dialer:   cl.dialer,
+		Address:  cl.OptValue(kgo.SeedBrokers).([]string)[0],
+		Username: t.login.Username,
 	}, nil
 }
 

@@ -220,7 +220,7 @@ func benchError(err error, topic string) error {
 func (c *cli) newBenchmark(ctx context.Context, cl *client, o benchOptions, topic string) (benchmark, error) {
 	o.topic = topic
 	b := benchmark{benchOptions: o, meter: new(loadgen.Meter)}
-	b.cluster.Dial = cl.connector.DialAndLogin
+	b.cluster.Dial = cl.dialer.DialAndLogin
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	detail, err := cl.admin.AwaitLeaders(ctx, topic)

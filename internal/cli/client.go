@@ -36,15 +36,15 @@ type client struct {
 	*kgo.Client
 	kadm  *kadm.Client
 	admin *admin.Client
-	// connector opens further connections in the same way as the client.
-	connector admin.Connector
+	// dialer opens further connections in the same way as the client.
+	dialer admin.Dialer
 }
 
 // target is the cluster that a command connects to.
 type target struct {
 	addresses      []string
-	connector      admin.Connector
-	login          saslclient.Config // from which the connector has its SASL mechanism
+	dialer         admin.Dialer
+	login          saslclient.Config // from which the dialer has its SASL mechanism
 	registry       []string          // the schema registry's URLs that the context has
 	currentContext string            // its name, if nothing else has chosen the cluster
 }
@@ -76,7 +76,7 @@ func (c *cli) target() (t target, err error) {
 	if t.addresses, err = normalizeAddresses(t.addresses); err != nil {
 		return t, err
 	}
-	t.connector, t.login, err = s.connector(properties, c.env)
+	t.dialer, t.login, err = s.dialer(properties, c.env)
 	return t, err
 }
 
@@ -194,11 +194,11 @@ func (c *cli) connectQuietly(ctx context.Context, opts ...kgo.Opt) (*client, err
 	if err != nil {
 		return nil, err
 	}
-	t.connector.Seeds = addresses
-	t.connector.FirstResponseTimeout = max(c.timeout/connectionAttempts, responseGraceMin)
+	t.dialer.Seeds = addresses
+	t.dialer.FirstResponseTimeout = max(c.timeout/connectionAttempts, responseGraceMin)
 	// A single broker whose advertised address does not lead to it, as in a container with a mapped
 	// port, is reached through the bootstrap address.
-	t.connector.Redirect = c.redirectToOnlyBroker(ctx, t)
+	t.dialer.Redirect = c.redirectToOnlyBroker(ctx, t)
 	common := []kgo.Opt{
 		kgo.SeedBrokers(addresses...),
 		kgo.ClientID("moldau-cli"),
@@ -211,11 +211,11 @@ func (c *cli) connectQuietly(ctx context.Context, opts ...kgo.Opt) (*client, err
 		kgo.DisableClientMetrics(),
 		kgo.MaxDecompressBatchBytes(math.MaxInt32), // the default is less than a broker accepts
 	}
-	cl, err := kgo.NewClient(slices.Concat(common, t.connector.Options(), opts)...)
+	cl, err := kgo.NewClient(slices.Concat(common, t.dialer.Options(), opts)...)
 	if err != nil {
 		return nil, &usageError{err}
 	}
-	connected := &client{cl, kadm.NewClient(cl), admin.NewClient(cl), t.connector}
+	connected := &client{cl, kadm.NewClient(cl), admin.NewClient(cl), t.dialer}
 	connected.kadm.SetTimeoutMillis(saturate.Int32Millis(c.timeout))
 	connected.admin.SetRequestTimeout(c.timeout)
 	return connected, nil
@@ -245,7 +245,7 @@ func (c *cli) respondingAddresses(ctx context.Context, t target) (responding []s
 	var wg sync.WaitGroup
 	for i, address := range addresses {
 		wg.Go(func() {
-			errs[i] = probe(probing, t.connector, address, min(c.timeout, probeTimeout))
+			errs[i] = probe(probing, t.dialer, address, min(c.timeout, probeTimeout))
 			if errs[i] == nil {
 				time.AfterFunc(probeGrace, cancel)
 			}

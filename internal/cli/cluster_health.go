@@ -48,7 +48,7 @@ Warnings, such as those about certificates, racks or refused records, do not cha
 			if err != nil {
 				return err
 			}
-			if cl.connector.Redirect != nil { // a way around the advertised address, which other clients lack
+			if cl.dialer.Redirect != nil { // a way around the advertised address, which other clients lack
 				h.Healthy = false
 				h.Nodes = append(h.Nodes, "the broker is unreachable at its advertised address, "+
 					"so Kafka clients on this machine cannot use it; correct advertised.listeners")

@@ -125,33 +125,33 @@ func readPropertiesFile(flag, file string, env environ) (map[string]string, erro
 	return config.LoadClientProperties(sources)
 }
 
-// connector combines the flags with the properties of a Java or librdkafka client, which it changes.
+// dialer combines the flags with the properties of a Java or librdkafka client, which it changes.
 // The flags take precedence, and add TLS or SASL to security.protocol.
-func (cs credentials) connector(
+func (cs credentials) dialer(
 	properties map[string]string, env environ,
-) (c admin.Connector, login saslclient.Config, err error) {
+) (d admin.Dialer, login saslclient.Config, err error) {
 	protocol := config.Security{Protocol: strings.ToUpper(cmp.Or(properties["security.protocol"], config.PLAINTEXT))}
 	if protocol.Protocol != config.PLAINTEXT && !protocol.UsesTLS() && !protocol.UsesSASL() {
-		return c, login, fmt.Errorf("%s: security.protocol=%.40q: use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL",
+		return d, login, fmt.Errorf("%s: security.protocol=%.40q: use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL",
 			cs.CommandConfig, protocol.Protocol)
 	}
 	hasTLSFile := cs.CA != "" || cs.Cert != "" || cs.Key != ""
 	hasTLSFlag := cs.TLS || cs.SkipHostname || hasTLSFile
 	if protocol.UsesTLS() || hasTLSFlag {
-		if c.TLS, err = cs.tlsContext(properties, env); err != nil {
-			return c, login, fmt.Errorf("invalid TLS settings: %w", err)
+		if d.TLS, err = cs.tlsContext(properties, env); err != nil {
+			return d, login, fmt.Errorf("invalid TLS settings: %w", err)
 		}
 	}
 	hasSASLFlag := cmp.Or(cs.Mechanism, cs.Username, cs.PasswordFile, cs.TokenFile, cs.Keytab) != ""
 	if protocol.UsesSASL() || hasSASLFlag {
 		if login, err = cs.saslLogin(properties, env); err == nil {
-			c.SASL, err = saslclient.New(login, nil /* HTTP client */)
+			d.SASL, err = saslclient.New(login, nil /* HTTP client */)
 		}
 		if err != nil {
-			return c, login, fmt.Errorf("invalid SASL settings: %w", err)
+			return d, login, fmt.Errorf("invalid SASL settings: %w", err)
 		}
 	}
-	return c, login, nil
+	return d, login, nil
 }
 
 // tlsContext combines the TLS flags with the client properties, under their Java and their

@@ -95,7 +95,7 @@ func (c *cli) httpSource(text string) (admin.HTTPSource, error) {
 	}
 	source := t.httpSourceWithoutLogin(text)
 	// Credentials that are meant for TLS connections must not travel in plain text.
-	isDowngrade := t.connector.TLS != nil && u.Scheme == "http"
+	isDowngrade := t.dialer.TLS != nil && u.Scheme == "http"
 	if !isDowngrade {
 		source.Authorize = t.authorizeHTTP
 	}
@@ -106,8 +106,8 @@ func (c *cli) httpSource(text string) (admin.HTTPSource, error) {
 // sends no password or token.
 func (t target) httpSourceWithoutLogin(url string) admin.HTTPSource {
 	transport := &http.Transport{}
-	if t.connector.TLS != nil {
-		transport = t.connector.HTTPTransport()
+	if t.dialer.TLS != nil {
+		transport = t.dialer.HTTPTransport()
 	}
 	return admin.HTTPSource{URL: url, Transport: transport, Authorize: func(*http.Request) error { return nil }}
 }

@@ -149,7 +149,7 @@ func (c *cli) collectBundle(
 // so it gets no password.
 func (t target) usualHTTPSources() (sources []admin.HTTPSource) {
 	scheme := "http://"
-	if t.connector.TLS != nil {
+	if t.dialer.TLS != nil {
 		scheme = "https://"
 	}
 	var urls []string

@@ -159,8 +159,8 @@ func (cl *client) fetchJournal(ctx context.Context, address, group string) (json
 		return nil, err
 	}
 	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true}
-	if cl.connector.TLS != nil {
-		transport.TLSClientConfig = cl.connector.TLS.Client(req.URL.Host)
+	if cl.dialer.TLS != nil {
+		transport.TLSClientConfig = cl.dialer.TLS.Client(req.URL.Host)
 	}
 	resp, err := transport.RoundTrip(req)
 	if err != nil {

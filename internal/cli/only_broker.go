@@ -16,7 +16,7 @@ import (
 // addressCheckTimeout limits each of the two requests that check a broker's advertised address.
 const addressCheckTimeout = 2 * time.Second
 
-// redirectToOnlyBroker returns the Connector.Redirect for a cluster of one broker whose advertised
+// redirectToOnlyBroker returns the Dialer.Redirect for a cluster of one broker whose advertised
 // address does not lead to it, and warns about that. Otherwise it returns nil. The usual cause is a
 // container whose port is mapped to another one than it advertises. Its bootstrap address is then
 // the only way to it, and the advertised one may even belong to another broker on this machine.
@@ -25,7 +25,7 @@ func (c *cli) redirectToOnlyBroker(ctx context.Context, t target) func(address s
 		return nil
 	}
 	seed := t.addresses[0]
-	cluster, err := describeBrokers(ctx, t.connector, seed)
+	cluster, err := describeBrokers(ctx, t.dialer, seed)
 	if err != nil || len(cluster.Brokers) != 1 || cluster.ClusterID == nil {
 		return nil // the command itself reports an error
 	}
@@ -35,7 +35,7 @@ func (c *cli) redirectToOnlyBroker(ctx context.Context, t target) func(address s
 		return nil
 	}
 	var problem string
-	switch found, err := describeBrokers(ctx, t.connector, advertised); {
+	switch found, err := describeBrokers(ctx, t.dialer, advertised); {
 	case ctx.Err() != nil:
 		return nil
 	case err != nil:
@@ -62,10 +62,10 @@ func (c *cli) redirectToOnlyBroker(ctx context.Context, t target) func(address s
 }
 
 // describeBrokers returns the metadata, without topics, of the cluster that responds at address.
-func describeBrokers(ctx context.Context, connector admin.Connector, address string) (*kmsg.MetadataResponse, error) {
+func describeBrokers(ctx context.Context, dialer admin.Dialer, address string) (*kmsg.MetadataResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, addressCheckTimeout)
 	defer cancel()
-	conn, err := connector.DialAndLogin(ctx, address)
+	conn, err := dialer.DialAndLogin(ctx, address)
 	if err != nil {
 		return nil, err
 	}

@@ -46,7 +46,7 @@ func TestAnotherNameOfTheOnlyBrokerIsNoMistake(t *testing.T) {
 
 func TestHintTellsAdvertisedFromBootstrapAddresses(t *testing.T) {
 	for seed, want := range map[string]string{deadAddress: "moldau serve", "seed:9092": "advertised.listeners"} {
-		_, err := admin.Connector{Seeds: []string{seed}}.Dial(t.Context(), "tcp", deadAddress)
+		_, err := admin.Dialer{Seeds: []string{seed}}.Dial(t.Context(), "tcp", deadAddress)
 		var printed strings.Builder
 		printError(&printed, admin.Translate(fmt.Errorf("request: %w", err)))
 		if !strings.Contains(printed.String(), want) {

@@ -37,13 +37,13 @@ const maxProbeResponseBytes = 64 << 10
 // for three seconds before it closes the connection, and the other server closes it at once.
 const startingDelayMin = 2 * time.Second
 
-// probe checks that a Kafka broker is listening at address and accepts the connector's security
+// probe checks that a Kafka broker is listening at address and accepts the dialer's security
 // settings. The error describes what was found instead and includes a hint.
-func probe(ctx context.Context, connector admin.Connector, address string, timeout time.Duration) error {
+func probe(ctx context.Context, dialer admin.Dialer, address string, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	begun := time.Now()
-	conn, err := connector.Dial(ctx, "tcp", address)
+	conn, err := dialer.Dial(ctx, "tcp", address)
 	var response []byte
 	if err == nil {
 		defer conn.Close()
@@ -53,7 +53,7 @@ func probe(ctx context.Context, connector admin.Connector, address string, timeo
 		if err := checkProbeResponse(address, response); err != nil {
 			return err
 		}
-		return probeLogin(ctx, connector, conn, address, response[frameHeaderBytes:])
+		return probeLogin(ctx, dialer, conn, address, response[frameHeaderBytes:])
 	}
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return ctx.Err()
@@ -73,7 +73,7 @@ func probe(ctx context.Context, connector admin.Connector, address string, timeo
 			Err:  err,
 		}
 	}
-	if len(response) == 0 && connector.TLS == nil && speaksTLS(ctx, address, timeout) {
+	if len(response) == 0 && dialer.TLS == nil && speaksTLS(ctx, address, timeout) {
 		return tlsRequiredError(address, err)
 	}
 	if len(response) > 0 {
@@ -87,7 +87,7 @@ func probe(ctx context.Context, connector admin.Connector, address string, timeo
 			Err: err,
 		}
 	}
-	if isClosed(err) && connector.TLS != nil {
+	if isClosed(err) && dialer.TLS != nil {
 		return &admin.Error{
 			Message: fmt.Sprintf("%s closed the connection after the TLS handshake: "+
 				"it is not a Kafka broker, or it has rejected "+
@@ -109,18 +109,18 @@ func probe(ctx context.Context, connector admin.Connector, address string, timeo
 	return admin.Translate(err)
 }
 
-// probeLogin logs in if the connector has credentials, and otherwise checks that none are needed. A
+// probeLogin logs in if the dialer has credentials, and otherwise checks that none are needed. A
 // SASL listener serves ApiVersions, whose response is apiVersions, and closes the connection after
 // any other request.
 func probeLogin(
 	ctx context.Context,
-	connector admin.Connector,
+	dialer admin.Dialer,
 	conn net.Conn,
 	address string,
 	apiVersions []byte,
 ) error {
-	if connector.SASL != nil {
-		return connector.Login(ctx, conn, address)
+	if dialer.SASL != nil {
+		return dialer.Login(ctx, conn, address)
 	}
 	var versions kmsg.ApiVersionsResponse
 	_ = versions.ReadFrom(apiVersions) // checkAPIKeys has decoded it
@@ -136,7 +136,7 @@ func probeLogin(
 	if _, err := admin.Request(ctx, conn, req); !isClosed(err) {
 		return nil // the command itself reports any other problem
 	}
-	conn, err := connector.Dial(ctx, "tcp", address)
+	conn, err := dialer.Dial(ctx, "tcp", address)
 	if err != nil {
 		return admin.Translate(err)
 	}

@@ -129,7 +129,7 @@ func TestProbe(t *testing.T) {
 			case "unresolvable host":
 				timeout = 5 * time.Second
 			}
-			err := probe(context.Background(), admin.Connector{}, c.address, timeout)
+			err := probe(context.Background(), admin.Dialer{}, c.address, timeout)
 			if c.want == "" {
 				if err != nil {
 					t.Fatal(err)
@@ -175,7 +175,7 @@ func TestProbeDetectsTLSServerThatClosesWithoutAlert(t *testing.T) {
 		_ = conn.Close()
 		pump.Wait()
 	})
-	err := probe(context.Background(), admin.Connector{}, address, 5*time.Second)
+	err := probe(context.Background(), admin.Dialer{}, address, 5*time.Second)
 	if err == nil || !strings.Contains(err.Error(), "requires TLS") {
 		t.Fatalf("error %v, want one that says TLS", err)
 	}

@@ -53,12 +53,12 @@ func (c *cli) registryConfig(ctx context.Context) (registry.Config, error) {
 			u.User = nil
 		}
 		isBroker := isDiscovered || t.hasHost(u.Hostname())
-		isDowngrade := t.connector.TLS != nil && u.Scheme == "http"
+		isDowngrade := t.dialer.TLS != nil && u.Scheme == "http"
 		mayLogIn = mayLogIn && isBroker && !isDowngrade
 		config.URLs = append(config.URLs, u.String())
 	}
-	if t.connector.TLS != nil {
-		config.Transport = t.connector.HTTPTransport()
+	if t.dialer.TLS != nil {
+		config.Transport = t.dialer.HTTPTransport()
 	}
 	if mayLogIn && config.Username == "" {
 		config.Username, config.Password = t.login.Username, t.login.Password

@@ -19,17 +19,17 @@ var errSilent = errors.New("the broker is silent")
 // The kernel accepts connections for a broker that is frozen. franz-go starts each connection with
 // ApiVersions. All requests for that broker queue up until the response arrives, including those that
 // any other broker could serve.
-func (c Connector) DialResponsive(ctx context.Context, network, address string) (net.Conn, error) {
-	if c.FirstResponseTimeout == 0 {
-		return c.Dial(ctx, network, address)
+func (d Dialer) DialResponsive(ctx context.Context, network, address string) (net.Conn, error) {
+	if d.FirstResponseTimeout == 0 {
+		return d.Dial(ctx, network, address)
 	}
-	deadline := time.Now().Add(c.FirstResponseTimeout)
+	deadline := time.Now().Add(d.FirstResponseTimeout)
 	ctx, cancel := context.WithDeadlineCause(ctx, deadline, errSilent)
 	defer cancel()
-	conn, err := c.Dial(ctx, network, address)
+	conn, err := d.Dial(ctx, network, address)
 	if err != nil {
 		if errors.Is(context.Cause(ctx), errSilent) {
-			return nil, c.silenceError(address)
+			return nil, d.silenceError(address)
 		}
 		return nil, err
 	}
@@ -39,15 +39,15 @@ func (c Connector) DialResponsive(ctx context.Context, network, address string) 
 		if closing.Stop() {
 			return nil
 		}
-		return c.silenceError(address)
+		return d.silenceError(address)
 	}
 	return &firstReadConn{Conn: conn, endWait: sync.OnceValue(endWait)}, nil
 }
 
 // silenceError wraps a network timeout, after which franz-go retries, with another broker if it can.
-func (c Connector) silenceError(address string) error {
+func (d Dialer) silenceError(address string) error {
 	return &Error{
-		Message: "no response from " + address + " within " + c.FirstResponseTimeout.Round(time.Millisecond).String(),
+		Message: "no response from " + address + " within " + d.FirstResponseTimeout.Round(time.Millisecond).String(),
 		Hint:    "check the cluster with: moldau cluster health; for a slow network, increase --timeout",
 		Err:     &net.OpError{Op: "read", Net: "tcp", Err: os.ErrDeadlineExceeded},
 	}

@@ -27,7 +27,7 @@ func listenSilently(t *testing.T) net.Listener {
 func TestRequestToAFrozenBrokerEndsWithItsContext(t *testing.T) {
 	const clientLimit = 30 * time.Second
 	opts := []kgo.Opt{kgo.SeedBrokers(listenSilently(t).Addr().String()), kgo.RequestTimeoutOverhead(clientLimit)}
-	kafka, err := kgo.NewClient(append(opts, Connector{}.Options()...)...)
+	kafka, err := kgo.NewClient(append(opts, Dialer{}.Options()...)...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -42,8 +42,8 @@ func TestRequestToAFrozenBrokerEndsWithItsContext(t *testing.T) {
 }
 
 func TestSilentConnectionTimesOut(t *testing.T) {
-	connector := Connector{FirstResponseTimeout: 50 * time.Millisecond}
-	conn, err := connector.DialResponsive(t.Context(), "tcp", listenSilently(t).Addr().String())
+	dialer := Dialer{FirstResponseTimeout: 50 * time.Millisecond}
+	conn, err := dialer.DialResponsive(t.Context(), "tcp", listenSilently(t).Addr().String())
 	if err == nil {
 		_, err = conn.Read(make([]byte, 1))
 	}
@@ -55,7 +55,7 @@ func TestSilentConnectionTimesOut(t *testing.T) {
 func TestConnectionOutlivesTheContextOfItsDial(t *testing.T) {
 	ln := listenSilently(t)
 	ctx, cancel := context.WithCancel(t.Context())
-	conn, err := Connector{FirstResponseTimeout: time.Minute}.DialResponsive(ctx, "tcp", ln.Addr().String())
+	conn, err := Dialer{FirstResponseTimeout: time.Minute}.DialResponsive(ctx, "tcp", ln.Addr().String())
 	cancel()
 	if err != nil {
 		t.Fatal(err)

@@ -66,20 +66,20 @@ func (cl *Client) askAboutPassword(ctx context.Context, q wire.PasswordQuestion)
 	return answer, err
 }
 
-// AcceptsPassword reports whether a user can log in at address, with the connector's TLS settings. The
+// AcceptsPassword reports whether a user can log in at address, with the dialer's TLS settings. The
 // error wraps ErrCannotCompare if the login fails for another reason than the password.
-func (c Connector) AcceptsPassword(ctx context.Context, address, user, mechanism, password string) (bool, error) {
-	if c.SASL == nil { // the caller does not log in, so the listener has no SASL
+func (d Dialer) AcceptsPassword(ctx context.Context, address, user, mechanism, password string) (bool, error) {
+	if d.SASL == nil { // the caller does not log in, so the listener has no SASL
 		return false, ErrCannotCompare
 	}
 	var err error
 	login := saslclient.Config{Mechanism: mechanism, Username: user, Password: password}
-	if c.SASL, err = saslclient.New(login, nil /* HTTP client */); err != nil {
+	if d.SASL, err = saslclient.New(login, nil /* HTTP client */); err != nil {
 		return false, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
-	conn, err := c.DialAndLogin(ctx, address)
+	conn, err := d.DialAndLogin(ctx, address)
 	if errors.Is(err, kerr.SaslAuthenticationFailed) {
 		return false, nil
 	}

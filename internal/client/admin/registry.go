@@ -82,9 +82,9 @@ func registryURL(host string, values map[string]string) string {
 	return "http://" + net.JoinHostPort(host, port)
 }
 
-// HTTPTransport returns a transport whose HTTPS connections have the connector's TLS settings, which
+// HTTPTransport returns a transport whose HTTPS connections have the dialer's TLS settings, which
 // must not be nil.
-func (c Connector) HTTPTransport() *http.Transport {
+func (d Dialer) HTTPTransport() *http.Transport {
 	// Redirect and Seeds are left out, because they apply only to the brokers' Kafka listeners.
-	return &http.Transport{DialTLSContext: Connector{TLS: c.TLS}.Dial}
+	return &http.Transport{DialTLSContext: Dialer{TLS: d.TLS}.Dial}
 }

@@ -24,10 +24,10 @@ type Cluster struct {
 	// Registry connects to the schema registry. It is called only if there are schemas to handle. The
 	// error wraps ErrNoRegistry if the cluster is known to have none.
 	Registry func(context.Context) (*schemas.Client, error)
-	// Connector, which has the TLS and SASL settings, and Address are for testing a user's password
+	// Dialer, which has the TLS and SASL settings, and Address are for testing a user's password
 	// with a login. Apache Kafka offers no other way to compare one.
-	Connector admin.Connector
-	Address   string
+	Dialer  admin.Dialer
+	Address string
 	// Username is that of the caller's SASL login. It is empty for a certificate or a token, from which
 	// only the brokers can tell the principal.
 	Username string

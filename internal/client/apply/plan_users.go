@@ -152,7 +152,7 @@ func (c Cluster) matchesPassword(ctx context.Context, u admin.User, password str
 		// A Moldau broker compares the password. With Apache Kafka, a login has to test it.
 		matches, err := c.admin().MatchesPassword(ctx, u.Name, mechanism, password)
 		if errors.Is(err, admin.ErrCannotCompare) {
-			matches, err = c.Connector.AcceptsPassword(ctx, c.Address, u.Name, mechanism, password)
+			matches, err = c.Dialer.AcceptsPassword(ctx, c.Address, u.Name, mechanism, password)
 		}
 		if errors.Is(err, admin.ErrCannotCompare) {
 			continue
@@ -174,7 +174,7 @@ func (a *accessPlanner) addUserChange(c *Change, current admin.User, declared us
 	// caller may need it until then. Also, on Apache Kafka a password is compared by logging in,
 	// which may work only with that mechanism. If it were first, a run after an interruption would
 	// find the new password there and leave the other credential unchanged.
-	login := a.cluster.Connector.SASL
+	login := a.cluster.Dialer.SASL
 	isCallers := func(mechanism string) bool { return login != nil && login.Name() == mechanism }
 	var credentials []admin.Credential
 	for _, mechanism := range moveToEnd(declared.mechanisms, isCallers) {

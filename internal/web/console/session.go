@@ -64,9 +64,9 @@ func (c *Console) sessionOf(r *http.Request) (*session, error) {
 	return s, nil
 }
 
-// connector returns the current way to connect. It changes when the trust store is reloaded.
-func (c *Console) connector(mechanism saslclient.Mechanism) admin.Connector {
-	connector := admin.Connector{
+// dialer returns the current way to connect. It changes when the trust store is reloaded.
+func (c *Console) dialer(mechanism saslclient.Mechanism) admin.Dialer {
+	dialer := admin.Dialer{
 		SASL:                 mechanism,
 		FirstResponseTimeout: 3 * time.Second,
 		Redirect: func(address string) string {
@@ -78,9 +78,9 @@ func (c *Console) connector(mechanism saslclient.Mechanism) admin.Connector {
 		},
 	}
 	if c.opt.TLS != nil {
-		connector.TLS = c.opt.TLS()
+		dialer.TLS = c.opt.TLS()
 	}
-	return connector
+	return dialer
 }
 
 func (c *Console) startSessionLocked(l *login) (_ *session, err error) {
@@ -88,11 +88,11 @@ func (c *Console) startSessionLocked(l *login) (_ *session, err error) {
 	if err := c.connectRegistry(s, l); err != nil {
 		return nil, err
 	}
-	s.options = append(c.connector(l.mechanism).Options(),
+	s.options = append(c.dialer(l.mechanism).Options(),
 		kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
 			// DialResponsive gives up on a frozen broker, which accepts connections but does not
 			// respond.
-			return c.connector(l.mechanism).DialResponsive(ctx, network, address)
+			return c.dialer(l.mechanism).DialResponsive(ctx, network, address)
 		}),
 		kgo.SeedBrokers(c.opt.Advertised), kgo.ClientID("moldau-console"), kgo.DisableClientMetrics(),
 		kgo.RetryTimeout(3*time.Second), kgo.RetryBackoffFn(func(int) time.Duration { return 250 * time.Millisecond }),

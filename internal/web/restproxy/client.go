@@ -84,18 +84,18 @@ func (c *client) connect() error {
 }
 
 func (c *client) dial(ctx context.Context, network, address string) (net.Conn, error) {
-	connector := admin.Connector{Redirect: func(address string) string {
+	dialer := admin.Dialer{Redirect: func(address string) string {
 		if address == c.opt.Advertised {
 			return c.opt.Local
 		}
 		return address
 	}}
 	if c.opt.TLS != nil {
-		connector.TLS = c.opt.TLS()
+		dialer.TLS = c.opt.TLS()
 	}
 	ctx, cancel := context.WithTimeout(ctx, brokerTimeout)
 	defer cancel()
-	return connector.Dial(ctx, network, address)
+	return dialer.Dial(ctx, network, address)
 }
 
 // OnBrokerThrottle implements kgo.HookBrokerThrottle.

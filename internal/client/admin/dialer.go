@@ -27,8 +27,8 @@ const (
 	responseBytesMax = 1 << 20
 )
 
-// Connector opens connections with a client's security settings. The zero value is PLAINTEXT.
-type Connector struct {
+// Dialer opens connections with a client's security settings. The zero value is PLAINTEXT.
+type Dialer struct {
 	TLS  *tlsconfig.Context // nil: no TLS
 	SASL sasl.Mechanism     // nil: no SASL
 	// Redirect, if not nil, returns the address to dial for an advertised address. TLS still verifies
@@ -46,36 +46,36 @@ type Connector struct {
 //
 // The client retries if a broker closes a connection before its first response, as one that dies
 // does. Missing TLS or SASL settings look the same, so the caller should check those first.
-func (c Connector) Options() []kgo.Opt {
+func (d Dialer) Options() []kgo.Opt {
 	// DialResponsive is Dial with FirstResponseTimeout.
-	opts := []kgo.Opt{kgo.Dialer(c.DialResponsive), kgo.AlwaysRetryEOF()}
-	if c.SASL != nil {
-		opts = append(opts, kgo.SASL(c.SASL))
+	opts := []kgo.Opt{kgo.Dialer(d.DialResponsive), kgo.AlwaysRetryEOF()}
+	if d.SASL != nil {
+		opts = append(opts, kgo.SASL(d.SASL))
 	}
 	return opts
 }
 
 // Dial opens a connection and completes the TLS handshake, if there is one. It does not log in.
-func (c Connector) Dial(ctx context.Context, network, address string) (net.Conn, error) {
+func (d Dialer) Dial(ctx context.Context, network, address string) (net.Conn, error) {
 	target := address
-	if c.Redirect != nil {
-		target = c.Redirect(address)
+	if d.Redirect != nil {
+		target = d.Redirect(address)
 	}
 	conn, err := Dial(ctx, network, target)
 	// The error is worded differently for an address that the cluster, and not the user, has
 	// supplied.
 	if failed, ok := errors.AsType[*dialError](err); ok {
-		failed.isAdvertised = len(c.Seeds) > 0 && !slices.Contains(c.Seeds, target)
+		failed.isAdvertised = len(d.Seeds) > 0 && !slices.Contains(d.Seeds, target)
 	}
 	if err != nil {
 		return nil, err
 	}
-	if c.TLS == nil {
+	if d.TLS == nil {
 		return conn, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
-	encrypted := tls.Client(conn, c.TLS.Client(address))
+	encrypted := tls.Client(conn, d.TLS.Client(address))
 	if err := encrypted.HandshakeContext(ctx); err != nil {
 		_ = conn.Close() // it may be closed already
 		// ExplainDial and Explain reword the errors of crypto/tls for an operator.
@@ -85,12 +85,12 @@ func (c Connector) Dial(ctx context.Context, network, address string) (net.Conn,
 }
 
 // DialAndLogin returns a connection that is ready for any request.
-func (c Connector) DialAndLogin(ctx context.Context, address string) (net.Conn, error) {
-	conn, err := c.Dial(ctx, "tcp", address)
+func (d Dialer) DialAndLogin(ctx context.Context, address string) (net.Conn, error) {
+	conn, err := d.Dial(ctx, "tcp", address)
 	if err != nil {
 		return nil, err
 	}
-	if err := c.Login(ctx, conn, address); err != nil {
+	if err := d.Login(ctx, conn, address); err != nil {
 		_ = conn.Close() // the login error is the cause
 		return nil, err
 	}
@@ -117,11 +117,11 @@ func TLSError(address string, err error) error {
 }
 
 // Login performs the SASL exchange, if there is one, on a new connection to address.
-func (c Connector) Login(ctx context.Context, conn net.Conn, address string) error {
-	if c.SASL == nil {
+func (d Dialer) Login(ctx context.Context, conn net.Conn, address string) error {
+	if d.SASL == nil {
 		return nil
 	}
-	code, enabled, err := Handshake(ctx, conn, c.SASL.Name())
+	code, enabled, err := Handshake(ctx, conn, d.SASL.Name())
 	switch {
 	case err != nil:
 		return fmt.Errorf("SASL handshake with %s: %w", address, err)
@@ -133,24 +133,24 @@ func (c Connector) Login(ctx context.Context, conn net.Conn, address string) err
 	case code != errcode.None:
 		return &Error{
 			Message: fmt.Sprintf("%s does not accept the SASL mechanism %s, only %s",
-				address, c.SASL.Name(), strings.Join(enabled, ", ")),
+				address, d.SASL.Name(), strings.Join(enabled, ", ")),
 			Hint: "choose one with --sasl-mechanism or sasl.mechanism",
 			Err:  kerr.ErrorForCode(int16(code)),
 		}
 	}
-	if err := c.authenticate(ctx, conn, address); err != nil {
+	if err := d.authenticate(ctx, conn, address); err != nil {
 		return &Error{
 			Message: fmt.Sprintf("login at %s failed: %v", address, err),
-			Hint:    c.loginHint(err),
+			Hint:    d.loginHint(err),
 			Err:     err,
 		}
 	}
 	return nil
 }
 
-func (c Connector) loginHint(err error) string {
+func (d Dialer) loginHint(err error) string {
 	switch {
-	case c.SASL.Name() != "GSSAPI":
+	case d.SASL.Name() != "GSSAPI":
 		return "check the user name and the password or token; the broker's log has the reason"
 	case errors.Is(err, kerr.SaslAuthenticationFailed):
 		return "the broker has refused the Kerberos ticket; its log has the reason"
@@ -158,8 +158,8 @@ func (c Connector) loginHint(err error) string {
 	return "check krb5.conf and the keytab or ticket cache: kinit and then kvno SERVICE/HOST must succeed here"
 }
 
-func (c Connector) authenticate(ctx context.Context, conn net.Conn, address string) error {
-	session, message, err := c.SASL.Authenticate(ctx, address)
+func (d Dialer) authenticate(ctx context.Context, conn net.Conn, address string) error {
+	session, message, err := d.SASL.Authenticate(ctx, address)
 	// A mechanism may be done although it still has a last message to send.
 	for done := false; err == nil && (!done || len(message) > 0); {
 		r, requestErr := Request(ctx, conn, &kmsg.SASLAuthenticateRequest{Version: 1, SASLAuthBytes: message})
