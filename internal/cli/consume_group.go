@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
@@ -91,7 +92,7 @@ func (c *cli) consumeGroup(ctx context.Context, o consumeOptions) error {
 	}
 	err = member.run(ctx)
 	// If the group is a queue, which is a share group, the error is reworded to say so.
-	return ignoreIfInterrupted(ctx, member.client.admin.ExplainQueueJoin(ctx, o.group, err))
+	return ignoreIfInterrupted(ctx, queue.ExplainJoin(ctx, member.client.admin, o.group, err))
 }
 
 // leaveGroupAndClose leaves the group and closes the client. It does not hang if the last poll

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
@@ -167,7 +168,7 @@ func (c *cli) deletableGroups(ctx context.Context, cl *client, s *selection) ([]
 	for _, g := range groups {
 		switch {
 		case !s.matches(g.Name):
-		case g.BelongsToQueue():
+		case queue.OwnsGroup(g):
 			fmt.Fprintf(c.stderr, "left out %s, which belongs to a queue; see %s\n",
 				printable(g.Name), c.addFlagsToSuggestions("moldau queue delete"))
 		default:

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
@@ -27,7 +27,7 @@ func newQueue(c *cli) *cobra.Command {
 }
 
 func newQueueCreate(c *cli) *cobra.Command {
-	var spec admin.QueueSpec
+	var spec queue.Spec
 	var configs []string
 	var attempts int
 	var backoff, backoffMax, lockDuration, delay time.Duration
@@ -68,7 +68,7 @@ uses existing topics or groups only with --use-existing.`,
 				return err
 			}
 			defer cl.Close()
-			created, err := cl.admin.CreateQueue(cmd.Context(), spec)
+			created, err := queue.Create(cmd.Context(), cl.admin, spec)
 			if err != nil {
 				return err
 			}
@@ -87,9 +87,9 @@ uses existing topics or groups only with --use-existing.`,
 	flags.StringArrayVarP(&configs, "config", "c", nil, "config of the topic as key=value (repeatable)")
 	flags.IntVar(&attempts, "attempts", 0,
 		"deliveries of a record before it becomes a dead letter, at most 1000 (default: the broker's, usually 5)")
-	flags.DurationVar(&backoff, "backoff", admin.DefaultBackoff,
+	flags.DurationVar(&backoff, "backoff", queue.DefaultBackoff,
 		"wait before the second delivery, which doubles for each further one; 0 turns it off")
-	flags.DurationVar(&backoffMax, "backoff-max", admin.DefaultBackoffMax,
+	flags.DurationVar(&backoffMax, "backoff-max", queue.DefaultBackoffMax,
 		"longest wait before a redelivery; a longer --backoff raises the default")
 	flags.DurationVar(&lockDuration, "lock-duration", 0,
 		"time that a consumer has to acknowledge or renew a record, at most 12h (default 30m)")
@@ -113,10 +113,10 @@ func ifGiven[T any](cmd *cobra.Command, flag string, value T) *T {
 // queueDurationMax is the most whole hours that a config with 32 bits of milliseconds can hold.
 const queueDurationMax = 596 * time.Hour
 
-// checkQueueFlags rejects the values that no broker allows, or that a QueueSpec would take for a
+// checkQueueFlags rejects the values that no broker allows, or that a queue.Spec would take for a
 // default. The ranges of --attempts and --lock-duration depend on broker configs, so the brokers
 // check those.
-func checkQueueFlags(cmd *cobra.Command, spec admin.QueueSpec) error {
+func checkQueueFlags(cmd *cobra.Command, spec queue.Spec) error {
 	for name, value := range map[string]int64{
 		"partitions":         int64(spec.Partitions),
 		"replication-factor": int64(spec.Replication),
@@ -140,7 +140,7 @@ func checkQueueFlags(cmd *cobra.Command, spec admin.QueueSpec) error {
 	return nil
 }
 
-func writeCreatedQueue(w io.Writer, q admin.CreatedQueue) {
+func writeCreatedQueue(w io.Writer, q queue.Created) {
 	verb := "created"
 	if q.Existed {
 		verb = "already exists"
@@ -157,7 +157,7 @@ func writeCreatedQueue(w io.Writer, q admin.CreatedQueue) {
 }
 
 func newQueueDelete(c *cli) *cobra.Command {
-	var options admin.DeleteQueueOptions
+	var options queue.DeleteOptions
 	var yes confirmation
 	var ifExists bool
 	cmd := &cobra.Command{
@@ -174,7 +174,7 @@ dead-letter topic stay unless --delete-topics is given. That deletes only topics
 			options.ConfirmTopics = func(topics []string) error {
 				return c.askBeforeDataLoss(ctx, yes, "delete these topics with all records", listNames(topics))
 			}
-			deleted, err := cl.admin.DeleteQueue(ctx, args[0], options)
+			deleted, err := queue.Delete(ctx, cl.admin, args[0], options)
 			if ifExists && errors.Is(err, kerr.GroupIDNotFound) {
 				return c.print(deleted, func(w io.Writer) { fmt.Fprintln(w, deleted.Name, "does not exist") })
 			}
@@ -192,7 +192,7 @@ dead-letter topic stay unless --delete-topics is given. That deletes only topics
 	return cmd
 }
 
-func writeDeletedQueue(w io.Writer, q admin.DeletedQueue) {
+func writeDeletedQueue(w io.Writer, q queue.Deleted) {
 	fmt.Fprintln(w, q.Name, "deleted")
 	if len(q.DeletedTopics) > 0 {
 		fmt.Fprintln(w, "deleted topics:", strings.Join(q.DeletedTopics, ", "))

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
@@ -36,7 +37,7 @@ func newQueueResume(c *cli) *cobra.Command {
 
 func (c *cli) setQueuePaused(isPaused bool, verb string) func(*cobra.Command, []string) error {
 	return c.withClient(func(ctx context.Context, cl *client, args []string) error {
-		if err := cl.admin.SetQueuePaused(ctx, args[0], isPaused); err != nil {
+		if err := queue.SetPaused(ctx, cl.admin, args[0], isPaused); err != nil {
 			return err
 		}
 		result := map[string]any{"name": args[0], "isPaused": isPaused}
@@ -56,7 +57,7 @@ so its other groups still get them.`,
 		Args:              argsBetween(1, 1),
 		ValidArgsFunction: c.completeQueues,
 		RunE: c.withClient(func(ctx context.Context, cl *client, args []string) error {
-			result, err := cl.admin.PurgeQueue(ctx, args[0], func(records int64) error {
+			result, err := queue.Purge(ctx, cl.admin, args[0], func(records int64) error {
 				action := fmt.Sprintf("discard %s of this queue", humanize.Plural(records, "waiting record"))
 				return c.askToProceed(ctx, yes, action, listNames(args))
 			})

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/client/recordjson"
 )
 
@@ -47,18 +48,18 @@ func (c *cli) listDeadLetters(ctx context.Context, name string, limit int64) err
 		return err
 	}
 	defer cl.Close()
-	q, err := cl.admin.FindQueue(ctx, name)
+	q, err := queue.Find(ctx, cl.admin, name)
 	if err != nil {
 		return err
 	}
-	ranges, err := cl.admin.FindDeadLetters(ctx, q)
+	ranges, err := queue.FindDeadLetters(ctx, cl.admin, q)
 	if err != nil {
 		return err
 	}
 	out := bufio.NewWriter(c.stdout)
 	var printed int64
 	var writeErr error
-	err = cl.admin.VisitDeadLetters(ctx, ranges, func(r admin.Record, origin *admin.LetterOrigin) bool {
+	err = queue.VisitDeadLetters(ctx, cl.admin, ranges, func(r admin.Record, origin *queue.LetterOrigin) bool {
 		var line []byte
 		line, writeErr = c.formatDeadLetter(q.DeadLetterTopic, r, origin)
 		if writeErr == nil {
@@ -74,7 +75,7 @@ func (c *cli) listDeadLetters(ctx context.Context, name string, limit int64) err
 	return cmp.Or(admin.TranslateFor(err, q.DeadLetterTopic), writeErr, flushErr)
 }
 
-func (c *cli) formatDeadLetter(topic string, r admin.Record, origin *admin.LetterOrigin) ([]byte, error) {
+func (c *cli) formatDeadLetter(topic string, r admin.Record, origin *queue.LetterOrigin) ([]byte, error) {
 	if c.output != "json" {
 		reason := "failed"
 		if origin.Rejected {

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
@@ -29,7 +30,7 @@ func newQueueList(c *cli) *cobra.Command {
 		Example: "  moldau queue list\n  moldau queue list -o json",
 		Args:    argsBetween(0, 0),
 		RunE: c.withClient(func(ctx context.Context, cl *client, _ []string) error {
-			queues, listErr := cl.admin.ListQueues(ctx, c.now(), listCountBudget)
+			queues, listErr := queue.List(ctx, cl.admin, c.now(), listCountBudget)
 			if !admin.IsUsableList(listErr) {
 				return listErr
 			}
@@ -39,7 +40,7 @@ func newQueueList(c *cli) *cobra.Command {
 	}
 }
 
-func writeQueues(w io.Writer, queues []admin.QueueDescription) {
+func writeQueues(w io.Writer, queues []queue.Description) {
 	if len(queues) == 0 {
 		fmt.Fprintln(w, "no queues")
 		return
@@ -61,7 +62,7 @@ func writeQueues(w io.Writer, queues []admin.QueueDescription) {
 
 // queueProblems returns an error for each part that is missing from the descriptions, so that a script
 // does not take a partial count for the whole.
-func queueProblems(queues ...admin.QueueDescription) error {
+func queueProblems(queues ...queue.Description) error {
 	var errs []error
 	for _, q := range queues {
 		for _, problem := range q.Problems {
@@ -90,7 +91,7 @@ If a partition cannot be asked, the command shows the others, names it, and fail
 		Args:              argsBetween(1, 1),
 		ValidArgsFunction: c.completeQueues,
 		RunE: c.withClient(func(ctx context.Context, cl *client, args []string) error {
-			q, err := cl.admin.DescribeQueue(ctx, args[0], c.now(), describeCountBudget)
+			q, err := queue.Describe(ctx, cl.admin, args[0], c.now(), describeCountBudget)
 			if err != nil {
 				return err
 			}
@@ -100,7 +101,7 @@ If a partition cannot be asked, the command shows the others, names it, and fail
 	}
 }
 
-func writeQueue(w io.Writer, q admin.QueueDescription) {
+func writeQueue(w io.Writer, q queue.Description) {
 	writeFields(w,
 		"queue", formatQueueName(q),
 		"topics", orDash(strings.Join(q.Topics, ", ")),
@@ -139,14 +140,14 @@ func writeQueue(w io.Writer, q admin.QueueDescription) {
 	}
 }
 
-func formatQueueName(q admin.QueueDescription) string {
+func formatQueueName(q queue.Description) string {
 	if q.IsPaused {
 		return q.Name + " (paused)"
 	}
 	return q.Name
 }
 
-func writeLocks(w io.Writer, locks []admin.QueueLock) {
+func writeLocks(w io.Writer, locks []queue.Lock) {
 	var rows [][]string
 	for _, l := range locks {
 		offsets := fmt.Sprint(l.First)
@@ -167,9 +168,9 @@ func writeLocks(w io.Writer, locks []admin.QueueLock) {
 	}
 }
 
-func queuePartitionCells(p admin.QueuePartition) []string {
+func queuePartitionCells(p queue.Partition) []string {
 	cells := []string{p.Topic, strconv.Itoa(int(p.Partition)), formatOptional(p.Start), formatOptional(p.End)}
-	if p.QueueBacklog == nil { // the leader could not be asked
+	if p.Backlog == nil { // the leader could not be asked
 		return append(cells, "?", "?", "?", "?", "?", "?")
 	}
 	for _, n := range []int64{p.Ready, p.InFlight, p.Delayed, p.AwaitingDeadLetter, p.ExpiredUnread} {
@@ -180,14 +181,14 @@ func queuePartitionCells(p admin.QueuePartition) []string {
 
 // formatTotal formats a sum over the partitions of a queue. It is only a lower bound if some of
 // them could not be asked.
-func formatTotal(q admin.QueueDescription, n int64) string {
+func formatTotal(q queue.Description, n int64) string {
 	if q.IsPartial {
 		return ">=" + humanize.Count(n)
 	}
 	return humanize.Count(n)
 }
 
-func formatDead(dead *admin.DeadLetterCount) string {
+func formatDead(dead *queue.DeadLetterCount) string {
 	switch {
 	case dead == nil:
 		return "-"

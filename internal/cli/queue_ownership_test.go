@@ -7,7 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
@@ -31,9 +31,9 @@ func TestQueueLeavesOtherTopicsAlone(t *testing.T) {
 	s.do("topic trim-prefix payments --before end")
 	s.refuses("queue redrive jobs --republish", "cannot be republished")
 	s.refuses("queue work jobs --topic payments -- true", "consumes jobs, not payments")
-	deletes := func(queue, deleted, kept string) {
+	deletes := func(name, deleted, kept string) {
 		t.Helper()
-		got := decodeJSON[admin.DeletedQueue](t, s.do("queue delete --force --delete-topics -o json "+queue))
+		got := decodeJSON[queue.Deleted](t, s.do("queue delete --force --delete-topics -o json "+name))
 		if strings.Join(got.DeletedTopics, " ") != deleted || strings.Join(got.KeptTopics, " ") != kept {
 			t.Errorf("%+v, want to delete %q and keep %q", got, deleted, kept)
 		}
@@ -70,7 +70,7 @@ func TestRecreatedQueueHasNoDeadLetters(t *testing.T) {
 	poll.Until(t, "the group exists", func() bool { return strings.Contains(s.do("queue list"), "jobs") })
 	consumer.Close()
 	s.do("queue create jobs --use-existing")
-	s.redrives("jobs", admin.RedriveResult{})
+	s.redrives("jobs", queue.RedriveResult{})
 }
 
 // An operator can set the feature to level 0.

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -18,7 +19,7 @@ import (
 const redriveReadBudget = 30 * time.Second
 
 func newQueueRedrive(c *cli) *cobra.Command {
-	options := admin.RedriveOptions{ReadBudget: redriveReadBudget}
+	options := queue.RedriveOptions{ReadBudget: redriveReadBudget}
 	cmd := &cobra.Command{
 		Use:   "redrive NAME",
 		Short: "Deliver the dead letters of a queue again",
@@ -61,20 +62,20 @@ killed. It stops at a record whose original is gone, unless --republish or
 	return cmd
 }
 
-func (c *cli) redrive(cmd *cobra.Command, name string, options admin.RedriveOptions) error {
+func (c *cli) redrive(cmd *cobra.Command, name string, options queue.RedriveOptions) error {
 	cl, err := c.connect(cmd.Context())
 	if err != nil {
 		return err
 	}
 	defer cl.Close()
 	progress := c.newThrottledProgress()
-	options.Progress = func(r admin.RedriveResult) {
+	options.Progress = func(r queue.RedriveResult) {
 		progress.show(func() string {
 			return fmt.Sprintf("%s read, %s done, %s remaining",
 				humanize.Count(r.Read), humanize.Count(r.Handled()), humanize.Count(r.Remaining))
 		})
 	}
-	result, err := cl.admin.Redrive(cmd.Context(), name, options)
+	result, err := queue.Redrive(cmd.Context(), cl.admin, name, options)
 	progress.clear()
 	if err != nil && cmd.Context().Err() != nil {
 		err = &admin.Error{Message: "the redrive was interrupted", Hint: "repeat the command to continue", Err: err}
@@ -85,7 +86,7 @@ func (c *cli) redrive(cmd *cobra.Command, name string, options admin.RedriveOpti
 	return errors.Join(c.print(result, func(w io.Writer) { writeRedrive(w, name, result) }), err)
 }
 
-func writeRedrive(w io.Writer, name string, r admin.RedriveResult) {
+func writeRedrive(w io.Writer, name string, r queue.RedriveResult) {
 	verb := "redrove"
 	if r.DryRun {
 		verb = "would redrive"

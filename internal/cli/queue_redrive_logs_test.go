@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
@@ -26,15 +27,15 @@ func TestRedrivePositionFollowsATruncation(t *testing.T) {
 
 	// The position that remains if a third dead letter was redriven in the first epoch, and then lost.
 	client := kadm.NewClient(s.client())
-	committed, err := client.FetchOffsets(t.Context(), admin.RedriveGroup("jobs"))
+	committed, err := client.FetchOffsets(t.Context(), queue.RedriveGroup("jobs"))
 	s.check(err)
 	position := committed["dlq.jobs"][0].Offset
 	position.At = 3
 	commit := func() {
-		s.check(client.CommitAllOffsets(t.Context(), admin.RedriveGroup("jobs"), kadm.OffsetsList{position}.Offsets()))
+		s.check(client.CommitAllOffsets(t.Context(), queue.RedriveGroup("jobs"), kadm.OffsetsList{position}.Offsets()))
 	}
 	commit()
-	s.redrives("jobs", admin.RedriveResult{Redriven: 2})
+	s.redrives("jobs", queue.RedriveResult{Redriven: 2})
 	s.receives("jobs", "jobs", "c d")
 	s.awaitCounts("jobs", "")
 
@@ -65,10 +66,10 @@ func TestBoundedRedriveMakesProgress(t *testing.T) {
 	redriven := int64(0)
 	for range others + 2 {
 		ctx, cancel := context.WithCancel(t.Context())
-		result, _ := client.Redrive(ctx, "jobs", admin.RedriveOptions{
+		result, _ := queue.Redrive(ctx, client, "jobs", queue.RedriveOptions{
 			BatchSize:     100,
 			BoundedMemory: true,
-			Progress: func(r admin.RedriveResult) {
+			Progress: func(r queue.RedriveResult) {
 				if r.Read > 1 {
 					cancel()
 				}
@@ -94,15 +95,15 @@ func TestRepublishOfARecordThatFitsOnlyCompressed(t *testing.T) {
 	s.settle("jobs", "jobs", 1, kgo.AckReject)
 	s.awaitCounts("jobs", "dead=1")
 	s.do("topic trim-prefix jobs --before end")
-	s.redrives("jobs --republish", admin.RedriveResult{Republished: 1})
+	s.redrives("jobs --republish", queue.RedriveResult{Republished: 1})
 
 	// The console's options, and a copy that has lost its codec.
 	s.do("topic alter dlq.jobs -c compression.type=uncompressed -c max.message.bytes=100000")
 	s.settle("jobs", "jobs", 1, kgo.AckReject)
 	s.awaitCounts("jobs", "dead=1")
 	s.do("topic trim-prefix jobs --before end")
-	options := admin.RedriveOptions{BatchSize: 100, Republish: true, BoundedMemory: true}
-	_, err := admin.NewClient(s.client()).Redrive(t.Context(), "jobs", options)
+	options := queue.RedriveOptions{BatchSize: 100, Republish: true, BoundedMemory: true}
+	_, err := queue.Redrive(t.Context(), admin.NewClient(s.client()), "jobs", options)
 	s.check(err)
 	s.receives("jobs", "jobs", value)
 }
@@ -122,7 +123,7 @@ func TestRedriveOnACompactedTopic(t *testing.T) {
 	s.do("group seek jobs --to end")
 
 	s.refuses("queue redrive jobs", "offset 1 of jobs-0 has been removed")
-	s.redrives("jobs --skip-gone", admin.RedriveResult{Redriven: 1, Skipped: 1})
+	s.redrives("jobs --skip-gone", queue.RedriveResult{Redriven: 1, Skipped: 1})
 	s.receives("jobs", "jobs", "a c")
 	s.awaitCounts("jobs", "")
 }
@@ -145,7 +146,7 @@ func TestRedriveOnTieredTopics(t *testing.T) {
 			return err == nil && starts[topic][0] == 2
 		})
 	}
-	s.redrives("jobs", admin.RedriveResult{Redriven: 2})
+	s.redrives("jobs", queue.RedriveResult{Redriven: 2})
 	s.receives("jobs", "jobs", "a b")
 	s.awaitCounts("jobs", "")
 }

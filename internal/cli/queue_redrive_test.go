@@ -14,6 +14,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/proto/dlq"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/testkit/poll"
@@ -29,9 +30,9 @@ func (s queueShell) bury(queue, lines string) {
 }
 
 // redrives runs a redrive, and compares its result without the number of records read.
-func (s queueShell) redrives(args string, want admin.RedriveResult) {
+func (s queueShell) redrives(args string, want queue.RedriveResult) {
 	s.t.Helper()
-	got := decodeJSON[admin.RedriveResult](s.t, s.do("queue redrive -o json "+args))
+	got := decodeJSON[queue.RedriveResult](s.t, s.do("queue redrive -o json "+args))
 	got.Read = 0
 	if got != want {
 		s.t.Errorf("redrive %s: %+v, want %+v", args, got, want)
@@ -64,14 +65,14 @@ func TestRedriveTakesOnlyItsOwnDeadLettersOnce(t *testing.T) {
 	poll.Until(t, "the duplicates are readable", func() bool { return strings.Count(s.readAll("dlq.jobs"), "\n") == 8 })
 	s.awaitCounts("jobs", "dead=3")
 
-	s.redrives("jobs --dry-run", admin.RedriveResult{Redriven: 3, Duplicates: 3, DryRun: true})
+	s.redrives("jobs --dry-run", queue.RedriveResult{Redriven: 3, Duplicates: 3, DryRun: true})
 	s.awaitCounts("jobs", "dead=3")
-	s.redrives("jobs --max 1", admin.RedriveResult{Redriven: 1, Duplicates: 3, Remaining: 2})
+	s.redrives("jobs --max 1", queue.RedriveResult{Redriven: 1, Duplicates: 3, Remaining: 2})
 	s.receives("jobs", "jobs", "a")
-	s.redrives("jobs", admin.RedriveResult{Redriven: 2})
+	s.redrives("jobs", queue.RedriveResult{Redriven: 2})
 	s.awaitCounts("jobs", "ready=2")
 	s.receives("jobs", "jobs", "b c")
-	s.redrives("jobs", admin.RedriveResult{})
+	s.redrives("jobs", queue.RedriveResult{})
 	s.awaitCounts("jobs", "")
 	s.awaitCounts("audit", "dead=1")
 }
@@ -113,7 +114,7 @@ func TestRedriveEndsAlthoughRecordsDieAgain(t *testing.T) {
 		}
 	})
 	start := time.Now()
-	s.redrives("jobs --rate 20", admin.RedriveResult{Redriven: 10})
+	s.redrives("jobs --rate 20", queue.RedriveResult{Redriven: 10})
 	if elapsed := time.Since(start); elapsed < 400*time.Millisecond {
 		t.Errorf("10 records at 20 per second took %v", elapsed)
 	}
@@ -133,7 +134,7 @@ func TestRedriveContinuesAfterInterruptionAndFailover(t *testing.T) {
 	}
 	// A process that is killed before it has saved its position leaves this state.
 	s.do("group seek jobs.moldau-redrive --to start")
-	s.redrives("jobs --max 2", admin.RedriveResult{Redriven: 2, Remaining: 2})
+	s.redrives("jobs --max 2", queue.RedriveResult{Redriven: 2, Remaining: 2})
 	leader, err := s.cluster.Leader("jobs", 0)
 	if err == nil {
 		err = s.cluster.Kill(leader)
@@ -142,7 +143,7 @@ func TestRedriveContinuesAfterInterruptionAndFailover(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.awaitCounts("jobs", "ready=2 dead=2")
-	s.redrives("jobs", admin.RedriveResult{Redriven: 2})
+	s.redrives("jobs", queue.RedriveResult{Redriven: 2})
 	s.receives("jobs", "jobs", "a b c d")
 	s.awaitCounts("jobs", "")
 }
@@ -184,8 +185,8 @@ func TestRedriveOfGoneOriginals(t *testing.T) {
 	s.awaitCounts("jobs", "dead=2")
 	s.do("topic trim-prefix jobs --before 1")
 	s.refuses("queue redrive jobs", "offset 0 of jobs-0 has been removed")
-	s.redrives("jobs --dry-run", admin.RedriveResult{Redriven: 1, Refused: 1, DryRun: true})
-	s.redrives("jobs --republish", admin.RedriveResult{Redriven: 1, Republished: 1})
+	s.redrives("jobs --dry-run", queue.RedriveResult{Redriven: 1, Refused: 1, DryRun: true})
+	s.redrives("jobs --republish", queue.RedriveResult{Redriven: 1, Republished: 1})
 	got := s.settle("jobs", "jobs", 2, kgo.AckReject)
 	if values(got) != "b a" || string(got[1].Key) != "k" || !reflect.DeepEqual(got[1].Headers, original.Headers) {
 		t.Errorf("received %q, with the key %q and %d headers", values(got), got[1].Key, len(got[1].Headers))
@@ -197,8 +198,8 @@ func TestRedriveOfGoneOriginals(t *testing.T) {
 	s.mustRun("x\ny\nz\n", "produce", "jobs")
 	s.receives("jobs", "jobs", "x y z")
 	s.refuses("queue redrive jobs", "deleted and created again")
-	s.redrives("jobs --republish --max 1", admin.RedriveResult{Republished: 1, Remaining: 1})
-	s.redrives("jobs --skip-gone", admin.RedriveResult{Skipped: 1})
+	s.redrives("jobs --republish --max 1", queue.RedriveResult{Republished: 1, Remaining: 1})
+	s.redrives("jobs --skip-gone", queue.RedriveResult{Skipped: 1})
 	s.receives("jobs", "jobs", "b")
 	s.awaitCounts("jobs", "")
 }
@@ -208,13 +209,13 @@ func TestRedriveDoesNotTrustACopiedDeadLetter(t *testing.T) {
 	s.do("queue create jobs")
 	s.bury("jobs", "a\n")
 	copied := s.readAll("dlq.jobs")
-	s.redrives("jobs", admin.RedriveResult{Redriven: 1})
+	s.redrives("jobs", queue.RedriveResult{Redriven: 1})
 	s.receives("jobs", "jobs", "a")
 	s.mustRun(copied, "produce", "dlq.jobs", "--json")
 	s.refuses("queue redrive jobs", "a client has written")
 	s.refuses("queue redrive jobs --republish", "is never republished")
-	s.redrives("jobs --republish --dry-run", admin.RedriveResult{Refused: 1, DryRun: true})
-	s.redrives("jobs --republish --skip-gone", admin.RedriveResult{Skipped: 1})
+	s.redrives("jobs --republish --dry-run", queue.RedriveResult{Refused: 1, DryRun: true})
+	s.redrives("jobs --republish --skip-gone", queue.RedriveResult{Skipped: 1})
 	s.awaitCounts("jobs", "")
 
 	// A record that only has the headers of a dead letter does not replace it.
@@ -225,7 +226,7 @@ func TestRedriveDoesNotTrustACopiedDeadLetter(t *testing.T) {
 	if listed := s.do("queue dead-letters jobs"); strings.Contains(listed, "derived") {
 		t.Errorf("the client's record is listed as the dead letter:\n%s", listed)
 	}
-	s.redrives("jobs", admin.RedriveResult{Redriven: 1, Duplicates: 1})
+	s.redrives("jobs", queue.RedriveResult{Redriven: 1, Duplicates: 1})
 	s.receives("jobs", "jobs", "b")
 }
 
@@ -266,7 +267,7 @@ func TestRedriveChecksWhatDeadLettersClaim(t *testing.T) {
 		if origin.Topic != "jobs" {
 			s.refuses("queue redrive jobs --republish", "cannot be republished")
 		}
-		s.redrives("jobs --skip-gone", admin.RedriveResult{Skipped: 1})
+		s.redrives("jobs --skip-gone", queue.RedriveResult{Skipped: 1})
 	}
 	s.awaitCounts("jobs", "")
 }
@@ -280,5 +281,5 @@ func TestRedriveStartsOverInARecreatedDeadLetterTopic(t *testing.T) {
 	s.do("topic delete dlq.jobs")
 	s.do("queue create jobs")
 	s.bury("jobs", "b\nc\n")
-	s.redrives("jobs", admin.RedriveResult{Redriven: 2})
+	s.redrives("jobs", queue.RedriveResult{Redriven: 2})
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/proto/wire"
 	"github.com/moldau/moldau/internal/testkit/cluster"
 	"github.com/moldau/moldau/internal/testkit/poll"
@@ -72,20 +73,20 @@ func decodeJSON[T any](t *testing.T, text string) (value T) {
 	return value
 }
 
-func (s queueShell) describe(queue string) admin.QueueDescription {
+func (s queueShell) describe(name string) queue.Description {
 	s.t.Helper()
-	return decodeJSON[admin.QueueDescription](s.t, s.do("queue describe -o json "+queue))
+	return decodeJSON[queue.Description](s.t, s.do("queue describe -o json "+name))
 }
 
 // awaitCounts waits until the nonzero counts of a queue are want, such as "ready=1 dead=2".
-func (s queueShell) awaitCounts(queue, want string) {
+func (s queueShell) awaitCounts(name, want string) {
 	s.t.Helper()
-	poll.Every(20*time.Millisecond).UntilNoError(s.t, "queue "+queue+" has "+want, func() error {
-		r := s.run("", "queue", "describe", queue, "-o", "json")
+	poll.Every(20*time.Millisecond).UntilNoError(s.t, "queue "+name+" has "+want, func() error {
+		r := s.run("", "queue", "describe", name, "-o", "json")
 		if r.code != exitOK {
 			return errors.New(r.stderr)
 		}
-		q := decodeJSON[admin.QueueDescription](s.t, r.stdout)
+		q := decodeJSON[queue.Description](s.t, r.stdout)
 		var counts []string
 		names := strings.Fields("ready inFlight delayed awaiting dead expired")
 		for i, n := range []int64{q.Ready, q.InFlight, q.Delayed, q.AwaitingDeadLetter, q.Dead.Records, q.ExpiredUnread} {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/client/recordjson"
 )
 
@@ -73,5 +73,5 @@ offset 2 of jobs-0, rejected at attempt 1: key "", value "c"
 // jsonDeadLetter is one line of `queue dead-letters -o json`.
 type jsonDeadLetter struct {
 	recordjson.Object
-	Origin *admin.LetterOrigin `json:"origin"`
+	Origin *queue.LetterOrigin `json:"origin"`
 }

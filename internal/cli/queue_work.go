@@ -12,7 +12,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/moldau/moldau/internal/client/worker"
+	"github.com/moldau/moldau/internal/client/queue"
+	"github.com/moldau/moldau/internal/client/queue/worker"
 	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
@@ -149,7 +150,7 @@ type workResult struct {
 
 // countDelayed returns the number of delayed records in a queue. It returns 0 if they cannot be counted,
 // as after a signal or without the permission, because that is no failure of the work.
-func (c *cli) countDelayed(ctx context.Context, queue string) int64 {
+func (c *cli) countDelayed(ctx context.Context, name string) int64 {
 	ctx, cancel := context.WithTimeout(ctx, countDelayedTimeout)
 	defer cancel()
 	cl, err := c.connectQuietly(ctx)
@@ -158,7 +159,7 @@ func (c *cli) countDelayed(ctx context.Context, queue string) int64 {
 	}
 	defer cl.Close()
 	// The count of dead letters is not needed, so it gets as little time as possible.
-	q, err := cl.admin.DescribeQueue(ctx, queue, c.now(), 0 /* deadLetterBudget */)
+	q, err := queue.Describe(ctx, cl.admin, name, c.now(), 0 /* deadLetterBudget */)
 	if err != nil {
 		return 0
 	}
@@ -171,5 +172,5 @@ func (c *cli) topicsToWork(ctx context.Context, options worker.Options) ([]strin
 		return nil, err
 	}
 	defer cl.Close()
-	return cl.admin.TopicsToConsume(ctx, options.Queue, options.Topics)
+	return queue.TopicsToConsume(ctx, cl.admin, options.Queue, options.Topics)
 }

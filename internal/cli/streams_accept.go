@@ -7,11 +7,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/streamsadmin"
 )
 
 func newStreamsAccept(c *cli) *cobra.Command {
-	var options admin.AcceptOptions
+	var options streamsadmin.AcceptOptions
 	cmd := &cobra.Command{
 		Use:   "accept APPLICATION",
 		Short: "Let an application continue with incomplete state or moved offsets",
@@ -29,13 +29,13 @@ To reprocess the input with empty state instead, use "moldau streams reset".`,
 		Args:              argsBetween(1, 1),
 		ValidArgsFunction: c.completeGroups,
 		RunE: c.withClient(func(ctx context.Context, cl *client, args []string) error {
-			a, err := cl.admin.LoadApplication(ctx, args[0], c.now())
+			a, err := streamsadmin.Load(ctx, cl.admin, args[0], c.now())
 			if err != nil {
 				return err
 			}
 			// AcceptApplication commits the current offsets again, with a mark that the state is
 			// accepted.
-			result, err := cl.admin.AcceptApplication(ctx, a, options)
+			result, err := streamsadmin.Accept(ctx, cl.admin, a, options)
 			if err != nil {
 				return err
 			}
@@ -47,7 +47,7 @@ To reprocess the input with empty state instead, use "moldau streams reset".`,
 	return cmd
 }
 
-func writeAcceptResult(w io.Writer, r admin.AcceptResult) {
+func writeAcceptResult(w io.Writer, r streamsadmin.AcceptResult) {
 	var rows [][]string
 	for _, o := range r.Offsets {
 		rows = append(rows, []string{o.Topic, strconv.Itoa(int(o.Partition)), strconv.FormatInt(o.Offset, 10)})

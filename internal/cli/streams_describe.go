@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/streamsadmin"
 	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
@@ -31,8 +32,8 @@ its own start, and how many records were late, dropped or skipped since the last
   moldau streams describe wordcount -o json`,
 		Args:              argsBetween(1, 1),
 		ValidArgsFunction: c.completeGroups,
-		RunE: c.withApplication(func(ctx context.Context, cl *client, a *admin.Application) error {
-			d := cl.admin.DescribeApplication(ctx, a)
+		RunE: c.withApplication(func(ctx context.Context, cl *client, a *streamsadmin.Application) error {
+			d := streamsadmin.Describe(ctx, cl.admin, a)
 			return c.printWithSuggestedCommands(d, func(w io.Writer) { writeApplication(w, d, a) })
 		}),
 	}
@@ -41,10 +42,10 @@ its own start, and how many records were late, dropped or skipped since the last
 // withApplication returns a RunE that loads the application named by the first argument and calls
 // f.
 func (c *cli) withApplication(
-	f func(context.Context, *client, *admin.Application) error,
+	f func(context.Context, *client, *streamsadmin.Application) error,
 ) func(*cobra.Command, []string) error {
 	return c.withClient(func(ctx context.Context, cl *client, args []string) error {
-		a, err := cl.admin.LoadApplication(ctx, args[0], c.now())
+		a, err := streamsadmin.Load(ctx, cl.admin, args[0], c.now())
 		if err != nil {
 			return err
 		}
@@ -52,7 +53,7 @@ func (c *cli) withApplication(
 	})
 }
 
-func writeApplication(w io.Writer, d admin.ApplicationDescription, a *admin.Application) {
+func writeApplication(w io.Writer, d streamsadmin.Description, a *streamsadmin.Application) {
 	fields := []string{"application", d.Name, "state", d.State}
 	switch {
 	case d.Stopped != nil:
@@ -95,7 +96,7 @@ func writeApplication(w io.Writer, d admin.ApplicationDescription, a *admin.Appl
 	writeIgnoredPartitions(w, d.Ignored)
 }
 
-func writeStops(w io.Writer, stops []admin.InstanceStop) {
+func writeStops(w io.Writer, stops []streamsadmin.InstanceStop) {
 	var rows [][]string
 	for _, s := range stops {
 		rows = append(rows, []string{s.Time.Local().Format(time.DateTime), s.Instance, s.Reason})
@@ -103,7 +104,7 @@ func writeStops(w io.Writer, stops []admin.InstanceStop) {
 	writeTable(w, []string{"EARLIER STOP", "INSTANCE", "REASON"}, rows)
 }
 
-func writeStreamsMembers(w io.Writer, members []admin.StreamsMember, withStandbys bool) {
+func writeStreamsMembers(w io.Writer, members []streamsadmin.Member, withStandbys bool) {
 	header := []string{"MEMBER", "INSTANCE", "CLIENT", "HOST", "TASKS"}
 	if withStandbys {
 		header = append(header, "STANDBY TASKS")
@@ -121,7 +122,7 @@ func writeStreamsMembers(w io.Writer, members []admin.StreamsMember, withStandby
 
 // writeIgnoredPartitions lists the input partitions that no task reads, because they were added
 // after the application had started.
-func writeIgnoredPartitions(w io.Writer, ignored []admin.IgnoredPartitions) {
+func writeIgnoredPartitions(w io.Writer, ignored []streamsadmin.IgnoredPartitions) {
 	for _, input := range ignored {
 		numbers := strings.Trim(fmt.Sprint(input.Partitions), "[]")
 		fmt.Fprintf(w, "\nNo task reads these partitions of %s: %s (%s).\n%s\n",
@@ -131,7 +132,7 @@ func writeIgnoredPartitions(w io.Writer, ignored []admin.IgnoredPartitions) {
 
 // writeWatermarks lists the last committed event-time watermark of each operator in each task.
 // HeldBy is the input partition that the watermark waits for, and is empty if all are idle.
-func writeWatermarks(w io.Writer, watermarks []admin.OperatorWatermark) {
+func writeWatermarks(w io.Writer, watermarks []streamsadmin.OperatorWatermark) {
 	var rows [][]string
 	for _, mark := range watermarks {
 		at := ""

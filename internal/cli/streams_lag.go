@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/streamsadmin"
 	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/kit/saturate"
 )
@@ -30,8 +30,8 @@ deleted before the application consumed them.`,
   moldau streams lag wordcount -o json`,
 		Args:              argsBetween(1, 1),
 		ValidArgsFunction: c.completeGroups,
-		RunE: c.withApplication(func(ctx context.Context, cl *client, a *admin.Application) error {
-			lag, err := cl.admin.StreamsLag(ctx, a)
+		RunE: c.withApplication(func(ctx context.Context, cl *client, a *streamsadmin.Application) error {
+			lag, err := streamsadmin.ReadLag(ctx, cl.admin, a)
 			if err != nil {
 				return err
 			}
@@ -40,7 +40,7 @@ deleted before the application consumed them.`,
 	}
 }
 
-func writeStreamsLag(w io.Writer, l admin.StreamsLag) {
+func writeStreamsLag(w io.Writer, l streamsadmin.Lag) {
 	longest := saturate.Seconds(l.LagSeconds).Round(time.Millisecond)
 	total := fmt.Sprintf("%s, %v%s", humanize.Plural(l.Lag, "record"), longest, formatDeletedUnread(l.DeletedUnread))
 	if l.Sorting > 0 {

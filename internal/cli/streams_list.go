@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/streamsadmin"
 )
 
 func newStreamsList(c *cli) *cobra.Command {
@@ -25,7 +26,7 @@ like any other consumer group and appears only in 'moldau group list'.`,
   moldau streams list -o json`,
 		Args: argsBetween(0, 0),
 		RunE: c.withClient(func(ctx context.Context, cl *client, _ []string) error {
-			apps, listErr := cl.admin.ListApplications(ctx)
+			apps, listErr := streamsadmin.List(ctx, cl.admin)
 			if !admin.IsUsableList(listErr) {
 				return listErr
 			}

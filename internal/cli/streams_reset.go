@@ -9,10 +9,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/streamsadmin"
 )
 
 func newStreamsReset(c *cli) *cobra.Command {
-	var o admin.ResetOptions
+	var o streamsadmin.ResetOptions
 	var to string
 	var yes confirmation
 	cmd := &cobra.Command{
@@ -56,11 +57,11 @@ Streams instances do not: call KafkaStreams.cleanUp() or delete state.dir.`,
 			if err := c.confirmReset(cmd.Context(), cl, yes, args[0], o); err != nil {
 				return err
 			}
-			a, err := cl.admin.LoadApplication(cmd.Context(), args[0], c.now())
+			a, err := streamsadmin.Load(cmd.Context(), cl.admin, args[0], c.now())
 			if err != nil {
 				return err
 			}
-			result, err := cl.admin.ResetApplication(cmd.Context(), a, o)
+			result, err := streamsadmin.Reset(cmd.Context(), cl.admin, a, o)
 			if err != nil {
 				return err
 			}
@@ -83,16 +84,18 @@ Streams instances do not: call KafkaStreams.cleanUp() or delete state.dir.`,
 
 // confirmReset asks on a terminal before topics are deleted. The reset must load the application
 // again, because an instance may start while the question is open.
-func (c *cli) confirmReset(ctx context.Context, cl *client, yes confirmation, name string, o admin.ResetOptions) error {
+func (c *cli) confirmReset(
+	ctx context.Context, cl *client, yes confirmation, name string, o streamsadmin.ResetOptions,
+) error {
 	if o.DryRun || !c.canAsk(yes) {
 		return nil
 	}
-	a, err := cl.admin.LoadApplication(ctx, name, c.now())
+	a, err := streamsadmin.Load(ctx, cl.admin, name, c.now())
 	if err != nil {
 		return err
 	}
 	o.DryRun = true
-	plan, err := cl.admin.ResetApplication(ctx, a, o)
+	plan, err := streamsadmin.Reset(ctx, cl.admin, a, o)
 	if err != nil || len(plan.Topics) == 0 {
 		return err
 	}
@@ -101,7 +104,7 @@ func (c *cli) confirmReset(ctx context.Context, cl *client, yes confirmation, na
 
 // writeResetResult lists the new input offsets, the removed members, and the deleted and kept
 // topics.
-func writeResetResult(w io.Writer, r admin.ResetResult, dryRun bool) {
+func writeResetResult(w io.Writer, r streamsadmin.ResetResult, dryRun bool) {
 	if len(r.Offsets) > 0 {
 		var rows [][]string
 		for _, s := range r.Offsets {

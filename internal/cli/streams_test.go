@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/streamsadmin"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/serde"
 )
@@ -52,7 +52,7 @@ func TestStreamsApplicationLifecycle(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	runErr := make(chan error)
 	go func() { runErr <- app.Run(ctx) }()
-	lag := func() (l admin.StreamsLag) {
+	lag := func() (l streamsadmin.Lag) {
 		if r := s.run("", "streams", "lag", name, "-o", "json"); r.code == exitOK {
 			if err := json.Unmarshal([]byte(r.stdout), &l); err != nil {
 				t.Fatal(err)
@@ -60,7 +60,7 @@ func TestStreamsApplicationLifecycle(t *testing.T) {
 		}
 		return l
 	}
-	changelogRecords := func(l admin.StreamsLag) (n int64) {
+	changelogRecords := func(l streamsadmin.Lag) (n int64) {
 		for _, c := range l.Changelogs {
 			n += *c.End - *c.Start
 		}
@@ -81,7 +81,7 @@ func TestStreamsApplicationLifecycle(t *testing.T) {
 			t.Errorf("the lag of %s-%d is not known", p.Topic, p.Partition)
 		}
 	}
-	var d admin.ApplicationDescription
+	var d streamsadmin.Description
 	if err := json.Unmarshal([]byte(s.mustRun("", "streams", "describe", name, "-o", "json")), &d); err != nil {
 		t.Fatal(err)
 	}
@@ -89,10 +89,10 @@ func TestStreamsApplicationLifecycle(t *testing.T) {
 		d.Inputs[0] != topic {
 		t.Errorf("described: %+v", d)
 	}
-	var listed []admin.ApplicationSummary
+	var listed []streamsadmin.Summary
 	if err := json.Unmarshal([]byte(s.mustRun("", "streams", "list", "-o", "json")), &listed); err != nil ||
 		!slices.Contains(listed,
-			admin.ApplicationSummary{Name: name, State: "Stable", Library: "moldau", InternalTopics: 3}) {
+			streamsadmin.Summary{Name: name, State: "Stable", Library: "moldau", InternalTopics: 3}) {
 		t.Errorf("listed: %+v, %v", listed, err)
 	}
 	var metrics strings.Builder
@@ -224,7 +224,7 @@ func TestLagWithoutCommittedOffsets(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.mustRun("", "group", "seek", name, "--file", offsets)
-	var l admin.StreamsLag
+	var l streamsadmin.Lag
 	if err := json.Unmarshal([]byte(s.mustRun("", "streams", "lag", name, "-o", "json")), &l); err != nil {
 		t.Fatal(err)
 	}

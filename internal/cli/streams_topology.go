@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/streamsadmin"
 )
 
 func newStreamsTopology(c *cli) *cobra.Command {
@@ -30,7 +31,7 @@ Use --dot or --mermaid to print a Graphviz or Mermaid diagram.`,
   moldau streams topology wordcount -o json`,
 		Args:              argsBetween(1, 1),
 		ValidArgsFunction: c.completeGroups,
-		RunE: c.withApplication(func(_ context.Context, _ *client, a *admin.Application) error {
+		RunE: c.withApplication(func(_ context.Context, _ *client, a *streamsadmin.Application) error {
 			switch t := a.Topology; {
 			case len(t.Subtopologies) > 0 && dot:
 				return c.print(t, func(w io.Writer) { writeDiagram(w, t, &dotSyntax) })
@@ -58,7 +59,7 @@ Use --dot or --mermaid to print a Graphviz or Mermaid diagram.`,
 	return cmd
 }
 
-func writeTopology(w io.Writer, t admin.Topology) {
+func writeTopology(w io.Writer, t streamsadmin.Topology) {
 	for _, sub := range t.Subtopologies {
 		fmt.Fprintln(w, "sub-topology", sub.ID)
 		for _, topic := range sub.Reads {
@@ -115,7 +116,7 @@ var (
 )
 
 // writeDiagram writes t as a diagram. Each node is declared before its first edge.
-func writeDiagram(w io.Writer, t admin.Topology, syntax *diagramSyntax) {
+func writeDiagram(w io.Writer, t streamsadmin.Topology, syntax *diagramSyntax) {
 	ids := make(map[string]string)
 	node := func(format, name string) string {
 		id, known := ids[format+name]

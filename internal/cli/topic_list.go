@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/streamsadmin"
 	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
@@ -68,7 +69,7 @@ func (c *cli) listTopics(ctx context.Context, cl *client, o topicListOptions) er
 			selected[name] = d
 		}
 	}
-	ofApplications := cl.admin.FindApplicationTopics(ctx, selected.Names())
+	ofApplications := streamsadmin.FindTopics(ctx, cl.admin, selected.Names())
 	showsAll := o.internal || isNamed || o.underReplicated || o.offline
 	var hidden int64
 	topics := []listedTopic{}

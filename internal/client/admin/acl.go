@@ -46,7 +46,7 @@ func (cl *Client) ListACLs(ctx context.Context) ([]access.ACL, error) {
 		ResourcePatternType: kmsg.ACLResourcePatternTypeAny,
 		Operation:           kmsg.ACLOperationAny,
 		PermissionType:      kmsg.ACLPermissionTypeAny,
-	}).RequestWith(ctx, cl.kafka)
+	}).RequestWith(ctx, cl.Kafka)
 	if err != nil {
 		return nil, Translate(err)
 	}
@@ -100,7 +100,7 @@ func (cl *Client) copyACLs(ctx context.Context, acls []access.ACL) error {
 				PermissionType:      kmsg.ACLPermissionType(a.Permission),
 			})
 		}
-		resp, err := req.RequestWith(ctx, cl.kafka)
+		resp, err := req.RequestWith(ctx, cl.Kafka)
 		if err != nil {
 			return Translate(err)
 		}
@@ -129,7 +129,7 @@ func (cl *Client) DeleteACLs(ctx context.Context, acls []access.ACL) error {
 				PermissionType:      kmsg.ACLPermissionType(a.Permission),
 			})
 		}
-		resp, err := req.RequestWith(ctx, cl.kafka)
+		resp, err := req.RequestWith(ctx, cl.Kafka)
 		if err != nil {
 			return Translate(err)
 		}
@@ -286,7 +286,7 @@ func hostNotes(acls []access.ACL, a access.Action, d access.Decision) (notes []s
 
 // AuthorizerPolicy reads the authorizer's settings from one broker.
 func (cl *Client) AuthorizerPolicy(ctx context.Context) (p access.Policy, err error) {
-	brokers, err := cl.kadm.BrokerMetadata(ctx)
+	brokers, err := cl.Kadm.BrokerMetadata(ctx)
 	if err != nil {
 		return p, Translate(err)
 	}

@@ -48,7 +48,7 @@ func (cl *Client) ReadActivity(ctx context.Context) (a Activity, err error) {
 
 func (cl *Client) allReplicaSizes(ctx context.Context) map[int32]Offsets {
 	sizes := map[int32]Offsets{}
-	brokers, _ := cl.kadm.DescribeAllLogDirs(ctx, nil) // partial results are acceptable
+	brokers, _ := cl.Kadm.DescribeAllLogDirs(ctx, nil) // partial results are acceptable
 	for id, dirs := range brokers {
 		if len(dirs) > 0 {
 			sizes[id] = Offsets{}
@@ -78,7 +78,7 @@ func (cl *Client) allCommittedOffsets(
 			shareLags[g.Name] = progress.lags
 		}
 	}
-	for name, r := range cl.kadm.FetchManyOffsets(ctx, names...) {
+	for name, r := range cl.Kadm.FetchManyOffsets(ctx, names...) {
 		if r.Err != nil {
 			continue
 		}
@@ -100,7 +100,7 @@ func (a Activity) Lag(group string) (waiting, deletedUnread int64, ok bool) {
 	for topic, partitions := range committed {
 		for p, offset := range partitions {
 			if end := a.End.Lookup(topic, p); end != nil {
-				recordsEnd := lagEnd(*end, a.RecordsEnd.Lookup(topic, p))
+				recordsEnd := LagEnd(*end, a.RecordsEnd.Lookup(topic, p))
 				// splitLag separates the offsets that the log still has from those below its start.
 				records, deleted := splitLag(offset, a.Start.Lookup(topic, p), recordsEnd)
 				if lag := a.ShareLags[group].Lookup(topic, p); lag != nil {

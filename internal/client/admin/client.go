@@ -1,6 +1,6 @@
 // Package admin implements administrative operations for any Kafka-compatible cluster: describing
-// topics, groups and streams applications, moving committed offsets, and finding and aborting
-// transactions.
+// and changing topics, groups, configs and users, moving replicas, and finding and aborting
+// transactions. The packages queue and streamsadmin add the operations on their subjects.
 //
 // An operation combines the requests that it needs and returns a value. It never prints and does
 // not read flags or the environment, so the command line and other front ends can share it. The
@@ -17,9 +17,11 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/kit/env"
@@ -29,8 +31,11 @@ import (
 
 // Client runs operations against one cluster. It is safe for concurrent use.
 type Client struct {
-	kafka  *kgo.Client
-	kadm   *kadm.Client
+	// Kafka and Kadm are for the operations that other packages build on this one, such as those of
+	// queues. A front end calls operations instead.
+	Kafka *kgo.Client
+	Kadm  *kadm.Client
+
 	codecs record.Codecs // decompress record batches
 	// timeoutMillis is how long a broker may wait for the controller.
 	timeoutMillis int32
@@ -39,7 +44,7 @@ type Client struct {
 // NewClient returns a Client that sends its requests through kafka, which the caller must close.
 // Connection errors have the most useful messages if kafka uses Dial.
 func NewClient(kafka *kgo.Client) *Client {
-	cl := &Client{kafka: kafka, kadm: kadm.NewClient(kafka)}
+	cl := &Client{Kafka: kafka, Kadm: kadm.NewClient(kafka)}
 	cl.SetRequestTimeout(15 * time.Second)
 	return cl
 }
@@ -48,25 +53,48 @@ func NewClient(kafka *kgo.Client) *Client {
 // It must precede all operations. The default is 15 seconds.
 func (cl *Client) SetRequestTimeout(timeout time.Duration) {
 	cl.timeoutMillis = saturate.Int32Millis(timeout)
-	cl.kadm.SetTimeoutMillis(cl.timeoutMillis)
+	cl.Kadm.SetTimeoutMillis(cl.timeoutMillis)
 }
 
 // seed returns the first seed broker, which the caller has seen respond. Diagnostic requests go
 // there, because the client would also choose a broker that hangs and has not been fenced yet.
-func (cl *Client) seed() *kgo.Broker { return cl.kafka.SeedBrokers()[0] }
+func (cl *Client) seed() *kgo.Broker { return cl.Kafka.SeedBrokers()[0] }
 
-// retryBackoff is the delay between retries. It is short because a user is waiting.
-const retryBackoff = 250 * time.Millisecond
+// RetryBackoff is the delay between retries. It is short because a user is waiting.
+const RetryBackoff = 250 * time.Millisecond
 
-// retryFor calls try until it succeeds, limit has passed or ctx ends, and returns its last error.
-func retryFor(ctx context.Context, limit time.Duration, try func() error) error {
+// RetryFor calls try until it succeeds, limit has passed or ctx ends, and returns its last error.
+func RetryFor(ctx context.Context, limit time.Duration, try func() error) error {
 	for start := time.Now(); ; {
 		err := try()
 		if err == nil || time.Since(start) >= limit {
 			return err
 		}
-		if env.Sleep(ctx, env.RealClock{}, retryBackoff) != nil {
+		if env.Sleep(ctx, env.RealClock{}, RetryBackoff) != nil {
 			return err
 		}
 	}
+}
+
+// FailoverTimeout limits the retries of one step. It outlasts the session of a failed broker.
+const FailoverTimeout = 30 * time.Second
+
+// RetryUnlessPermanent repeats try for up to FailoverTimeout, until it succeeds or a broker answers
+// with an error that is not retriable.
+func RetryUnlessPermanent(ctx context.Context, try func() error) error {
+	var last error
+	_ = RetryFor(ctx, FailoverTimeout, func() error { // its error is also in last
+		last = try()
+		if isPermanent(last) {
+			return nil
+		}
+		return last
+	})
+	return last
+}
+
+// isPermanent reports whether a broker has answered with an error that a retry will not change.
+func isPermanent(err error) bool {
+	code, ok := errors.AsType[*kerr.Error](err)
+	return ok && !code.Retriable
 }

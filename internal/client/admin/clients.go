@@ -123,7 +123,7 @@ func newestInstances(reports map[int32]Traffic) []wire.ClientInstance {
 func (cl *Client) readAllTraffic(
 	ctx context.Context, req wire.TrafficRequest,
 ) (reports map[int32]Traffic, warnings []string, err error) {
-	metadata, err := cl.kadm.BrokerMetadata(ctx)
+	metadata, err := cl.Kadm.BrokerMetadata(ctx)
 	if err != nil {
 		return nil, nil, Translate(err)
 	}
@@ -169,7 +169,7 @@ func (cl *Client) ListMetricsSubscriptions(ctx context.Context) ([]MetricsSubscr
 	const kind = kmsg.ConfigResourceTypeClientMetrics
 	req := kmsg.NewPtrListConfigResourcesRequest()
 	req.ResourceTypes = []int8{int8(kind)}
-	resp, err := req.RequestWith(ctx, cl.kafka)
+	resp, err := req.RequestWith(ctx, cl.Kafka)
 	if err == nil {
 		err = kerr.ErrorForCode(resp.ErrorCode)
 	}

@@ -35,7 +35,7 @@ func (cl *Client) DescribeConfigs(
 	resource.ResourceName = name
 	resource.ConfigNames = keys
 	req.Resources = append(req.Resources, resource)
-	resp, err := req.RequestWith(ctx, cl.kafka)
+	resp, err := req.RequestWith(ctx, cl.Kafka)
 	if err != nil {
 		return nil, TranslateFor(err, name)
 	}
@@ -73,9 +73,9 @@ func (cl *Client) DescribeConfigs(
 	return configs, nil
 }
 
-// topicConfigs returns the values of some keys, by topic and key. It omits topics that have been
+// TopicConfigs returns the values of some keys, by topic and key. It omits topics that have been
 // deleted. If other topics cannot be read, it omits them too and returns the first error.
-func (cl *Client) topicConfigs(
+func (cl *Client) TopicConfigs(
 	ctx context.Context, topics []string, keys ...string,
 ) (map[string]map[string]string, error) {
 	if len(topics) == 0 {
@@ -92,7 +92,7 @@ func (cl *Client) topicConfigs(
 	// The seed is the first bootstrap broker, which is known to have responded.
 	resp, err := req.RequestWith(ctx, cl.seed())
 	if err != nil { // the seed may have stopped during a long operation
-		if resp, err = req.RequestWith(ctx, cl.kafka); err != nil {
+		if resp, err = req.RequestWith(ctx, cl.Kafka); err != nil {
 			return nil, Translate(err)
 		}
 	}
@@ -115,6 +115,9 @@ func (cl *Client) topicConfigs(
 	return configs, err
 }
 
+// SourceGroup is the ConfigEntry.Source of a config that is set on a group itself.
+const SourceGroup = "group"
+
 // sourceNames maps a config source to the name that ConfigEntry.Source shows to users.
 var sourceNames = map[kmsg.ConfigSource]string{
 	kmsg.ConfigSourceDynamicTopicConfig:         "topic",
@@ -124,7 +127,7 @@ var sourceNames = map[kmsg.ConfigSource]string{
 	kmsg.ConfigSourceDefaultConfig:              "default",
 	kmsg.ConfigSourceDynamicBrokerLoggerConfig:  "logger",
 	kmsg.ConfigSourceClientMetricsConfig:        "client-metrics",
-	kmsg.ConfigSourceGroupConfig:                "group",
+	kmsg.ConfigSourceGroupConfig:                SourceGroup,
 }
 
 // ConfigScopes maps a resource type to the scope under which Moldau documents its keys.
@@ -169,4 +172,14 @@ func TranslateConfigError(code int16, message *string, kind kmsg.ConfigResourceT
 		Hint:    hint,
 		Err:     err,
 	}
+}
+
+// ConfigValue returns the value of a key, or "" if it has none.
+func ConfigValue(configs []ConfigEntry, key string) string {
+	for _, c := range configs {
+		if c.Key == key && c.Value != nil {
+			return *c.Value
+		}
+	}
+	return ""
 }

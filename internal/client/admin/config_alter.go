@@ -59,7 +59,7 @@ func (cl *Client) AlterConfigs(
 		}
 		req.Resources = append(req.Resources, resource)
 	}
-	resp, err := req.RequestWith(ctx, cl.kafka)
+	resp, err := req.RequestWith(ctx, cl.Kafka)
 	if err != nil {
 		return TranslateFor(err, names[0])
 	}

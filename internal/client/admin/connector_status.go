@@ -146,7 +146,7 @@ func (cl *Client) ListConnectors(
 
 // countMembers returns nil if the group cannot be described, as without the permission.
 func (cl *Client) countMembers(ctx context.Context, group string) *int64 {
-	described, err := cl.kadm.DescribeGroups(ctx, group)
+	described, err := cl.Kadm.DescribeGroups(ctx, group)
 	err = cmp.Or(err, described.Error())
 	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
 		return nil
@@ -155,11 +155,11 @@ func (cl *Client) countMembers(ctx context.Context, group string) *int64 {
 }
 
 func (cl *Client) readConnectorReports(ctx context.Context, topic string) (map[string]ConnectorStatus, error) {
-	starts, err := cl.kadm.ListStartOffsets(ctx, topic)
+	starts, err := cl.Kadm.ListStartOffsets(ctx, topic)
 	if err = cmp.Or(err, starts.Error()); err != nil {
 		return nil, err
 	}
-	ends, err := cl.kadm.ListEndOffsets(ctx, topic)
+	ends, err := cl.Kadm.ListEndOffsets(ctx, topic)
 	if err = cmp.Or(err, ends.Error()); err != nil {
 		return nil, err
 	}
@@ -179,5 +179,5 @@ func (cl *Client) readConnectorReports(ctx context.Context, topic string) (map[s
 // ForgetConnector deletes the report of a connector. One that still runs reports again.
 func (cl *Client) ForgetConnector(ctx context.Context, system ConnectorSystem, kind ConnectorKind, name string) error {
 	tombstone := &kgo.Record{Topic: system.StatusTopic(), Key: []byte(system.ID(kind, name))}
-	return TranslateFor(cl.kafka.ProduceSync(ctx, tombstone).FirstErr(), system.StatusTopic())
+	return TranslateFor(cl.Kafka.ProduceSync(ctx, tombstone).FirstErr(), system.StatusTopic())
 }

@@ -44,8 +44,8 @@ func askCoordinators[T any](
 	var list []T
 	var lastErr error       // of the last attempt
 	timeout := probeTimeout // the time after which a broker counts as unreachable
-	// retryFor repeats the function while it returns an error.
-	err := retryFor(ctx, listRetryTimeout, func() error {
+	// RetryFor repeats the function while it returns an error.
+	err := RetryFor(ctx, listRetryTimeout, func() error {
 		limited, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		list, lastErr = askCoordinatorsOnce(limited, cl, topic, ask)
@@ -75,7 +75,7 @@ func askCoordinatorsOnce[T any](
 	var wg sync.WaitGroup
 	for i, id := range brokers {
 		wg.Go(func() {
-			broker := cl.kafka.Broker(int(id))
+			broker := cl.Kafka.Broker(int(id))
 			errs[i] = view.whileLeading(ctx, broker, id, func() (err error) {
 				lists[i], err = ask(ctx, broker, id)
 				return err

@@ -107,7 +107,7 @@ func (cl *Client) findLosingTopics(ctx context.Context, topics []string, change 
 	if lossRules[change.Key] == nil {
 		return nil
 	}
-	present, _ := cl.topicConfigs(ctx, topics, change.Key)
+	present, _ := cl.TopicConfigs(ctx, topics, change.Key)
 	return slices.DeleteFunc(slices.Clone(topics), func(topic string) bool {
 		return !LosesData(change.Key, present[topic][change.Key], change.newValue())
 	})
@@ -130,7 +130,7 @@ func (cl *Client) findLosingBrokers(ctx context.Context, names []string, change 
 			continue
 		}
 		// The cluster's own configs lack the values from the brokers' files, so each broker is asked.
-		brokers, err := cl.kadm.ListBrokers(ctx)
+		brokers, err := cl.Kadm.ListBrokers(ctx)
 		losesOnID := func(id int32) bool { return loses(strconv.Itoa(int(id))) }
 		if err != nil || slices.ContainsFunc(brokers.NodeIDs(), losesOnID) {
 			losers = append(losers, "all brokers")
@@ -147,7 +147,7 @@ func (cl *Client) topicDefault(ctx context.Context, broker, topicKey string) str
 		nil /* keys */, true /* withDefaults */)
 	key, _ := config.Lookup(config.ScopeTopic, topicKey)
 	for _, synonym := range key.Synonyms { // in order of precedence
-		value := configValue(entries, synonym.Name)
+		value := ConfigValue(entries, synonym.Name)
 		if n, err := strconv.ParseInt(value, 10, 64); err == nil {
 			return strconv.FormatInt(saturate.Mul(n, synonym.Scale), 10)
 		}

@@ -33,7 +33,7 @@ func (cl *Client) PlanDecommission(ctx context.Context, nodes []int32) (*Decommi
 	if err != nil {
 		return nil, err
 	}
-	live, err := cl.kadm.ListBrokers(ctx)
+	live, err := cl.Kadm.ListBrokers(ctx)
 	if err != nil {
 		return nil, Translate(err)
 	}
@@ -170,7 +170,7 @@ func (cl *Client) Decommission(ctx context.Context, d *Decommission, o ApplyOpti
 	}
 	for _, id := range d.Unregister {
 		// The broker that is asked may not yet know that the last moves have finished.
-		err := retryFor(ctx, metadataDelayMax, func() error { return cl.UnregisterBroker(ctx, id, false /* force */) })
+		err := RetryFor(ctx, metadataDelayMax, func() error { return cl.UnregisterBroker(ctx, id, false /* force */) })
 		if err != nil {
 			return err
 		}
@@ -185,7 +185,7 @@ const voterChangeRetryMax = 20 * time.Second
 // the previous change may have removed the leader, and a new leader knows an observer only after
 // that has fetched from it.
 func (cl *Client) ensureVoter(ctx context.Context, node int32, wantVoter bool) error {
-	return retryFor(ctx, voterChangeRetryMax, func() error {
+	return RetryFor(ctx, voterChangeRetryMax, func() error {
 		q, err := cl.Quorum(ctx)
 		switch {
 		case err != nil:

@@ -87,7 +87,7 @@ func (cl *Client) FindNode(ctx context.Context, id *int32) Node {
 	return cl.findNode(ctx, id, cl.routesTo(cl.brokerAddresses(ctx)[*id]))
 }
 
-func (cl *Client) seedAddresses() []string { return cl.kafka.OptValue(kgo.SeedBrokers).([]string) }
+func (cl *Client) seedAddresses() []string { return cl.Kafka.OptValue(kgo.SeedBrokers).([]string) }
 
 // routesTo returns the brokers that may reach a node: the seeds, which forward a request, and the
 // node itself if it has an address for clients. Both are tried, because a network fault may block
@@ -127,7 +127,7 @@ func (cl *Client) findNode(ctx context.Context, id *int32, brokers []string) Nod
 	defer cancel()
 	results := make(chan Node, len(brokers))
 	for _, address := range brokers {
-		source := kafkaSource{options: cl.kafka.Opts(), address: address, node: id}
+		source := kafkaSource{options: cl.Kafka.Opts(), address: address, node: id}
 		wg.Go(func() { results <- DescribeNode(ctx, source) })
 	}
 	failed := Node{ID: unknownNodeID}

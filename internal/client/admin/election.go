@@ -14,7 +14,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
-
 	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
@@ -198,7 +197,7 @@ func (cl *Client) Elect(ctx context.Context, o ElectOptions) ([]Election, error)
 	if _, err := cl.Quorum(ctx); errors.Is(err, ErrNoQuorum) { // other errors do not rule out an election
 		return nil, err
 	}
-	meta, err := cl.kadm.Metadata(ctx, o.Topics...)
+	meta, err := cl.Kadm.Metadata(ctx, o.Topics...)
 	if err != nil {
 		return nil, Translate(err)
 	}
@@ -303,7 +302,7 @@ func (cl *Client) runElections(ctx context.Context, kind kadm.ElectLeadersHow, e
 	if len(partitions) == 0 {
 		return nil // an empty set would stand for all partitions
 	}
-	results, err := cl.kadm.ElectLeaders(ctx, kind, partitions)
+	results, err := cl.Kadm.ElectLeaders(ctx, kind, partitions)
 	if err != nil {
 		return Translate(err)
 	}

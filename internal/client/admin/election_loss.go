@@ -47,7 +47,7 @@ func (cl *Client) readLogEnds(ctx context.Context, broker int32, topics map[stri
 		}
 		req.Topics = append(req.Topics, t)
 	}
-	resp, err := req.RequestWith(ctx, cl.kafka.Broker(int(broker)))
+	resp, err := req.RequestWith(ctx, cl.Kafka.Broker(int(broker)))
 	if err != nil {
 		return
 	}

@@ -92,7 +92,7 @@ func requestReports[T any](
 	for i, id := range brokers {
 		wg.Go(func() {
 			var err error
-			reports[i], err = op.Call(ctx, cl.kafka.Broker(int(id)).Request, adminop.None{})
+			reports[i], err = op.Call(ctx, cl.Kafka.Broker(int(id)).Request, adminop.None{})
 			if !errors.Is(err, adminop.ErrUnsupported) && !errors.As(err, new(*adminop.Error)) {
 				errs[i] = err
 			}

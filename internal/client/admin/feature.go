@@ -43,7 +43,7 @@ func (cl *Client) UpdateFeature(ctx context.Context, u FeatureUpdate) error {
 // which names the node that lacks a level.
 func (cl *Client) updateFeatures(ctx context.Context, req *kmsg.UpdateFeaturesRequest, action string) error {
 	req.TimeoutMillis = cl.timeoutMillis
-	resp, err := req.RequestWith(ctx, cl.kafka)
+	resp, err := req.RequestWith(ctx, cl.Kafka)
 	if err != nil {
 		return Translate(err)
 	}

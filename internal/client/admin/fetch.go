@@ -80,7 +80,7 @@ func (cl *Client) fetchRecords(
 		opts.IsolationLevel = kgo.ReadCommitted()
 	}
 	fetched, next := kgo.ProcessFetchPartition(opts, rp,
-		cl.kafka.OptValue(kgo.WithDecompressor).(kgo.Decompressor), nil /* hooks */)
+		cl.Kafka.OptValue(kgo.WithDecompressor).(kgo.Decompressor), nil /* hooks */)
 	if fetched.Err != nil {
 		return nil, at, TranslateFor(fetched.Err, topic)
 	}
@@ -123,7 +123,7 @@ func (cl *Client) fetchPartition(ctx context.Context, q fetchQuery) (*kmsg.Fetch
 	p.PartitionMaxBytes = q.bytesMax
 	t.Partitions = append(t.Partitions, p)
 	req.Topics = append(req.Topics, t)
-	resp, err := req.RequestWith(ctx, retryingBroker{cl.kafka.Broker(int(leader))})
+	resp, err := req.RequestWith(ctx, retryingBroker{cl.Kafka.Broker(int(leader))})
 	if err == nil {
 		err = kerr.ErrorForCode(resp.ErrorCode)
 	}

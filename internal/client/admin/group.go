@@ -35,8 +35,10 @@ type GroupDescription struct {
 	// MissingTopics are those that a member subscribes to by name, and that do not exist.
 	MissingTopics []string `json:"missingTopics,omitempty"`
 
-	subscribed []string      // by any member, with repetitions
-	streams    *streamsGroup // nil for other types of groups
+	// Streams is the coordinator's description of a streams group, and nil for other types.
+	Streams *StreamsGroup `json:"-"`
+
+	subscribed []string // by any member, with repetitions
 }
 
 // GroupMember is a member of a group and the number of partitions assigned to it.
@@ -79,18 +81,18 @@ func splitLag(committed int64, start *int64, end int64) (waiting, deleted int64)
 	return max(end-committed-deleted, 0), deleted
 }
 
-// optionalEnds returns the end offsets that the leaders report in time, with and without the
+// OptionalEnds returns the end offsets that the leaders report in time, with and without the
 // transaction markers at the end. Most consumers never commit an offset beyond those markers.
-func (cl *Client) optionalEnds(ctx context.Context, partitions map[string][]int32) (ends, recordsEnds Offsets) {
+func (cl *Client) OptionalEnds(ctx context.Context, partitions map[string][]int32) (ends, recordsEnds Offsets) {
 	var wg sync.WaitGroup
-	wg.Go(func() { recordsEnds = cl.optionalOffsets(ctx, partitions, timestampRecordsEnd) })
-	ends = cl.optionalOffsets(ctx, partitions, TimestampLatest)
+	wg.Go(func() { recordsEnds = cl.OptionalOffsets(ctx, partitions, timestampRecordsEnd) })
+	ends = cl.OptionalOffsets(ctx, partitions, TimestampLatest)
 	wg.Wait()
 	return ends, recordsEnds
 }
 
-// lagEnd returns the offset up to which lag is counted. recordsEnd is nil if it is unknown.
-func lagEnd(end int64, recordsEnd *int64) int64 {
+// LagEnd returns the offset up to which lag is counted. recordsEnd is nil if it is unknown.
+func LagEnd(end int64, recordsEnd *int64) int64 {
 	if recordsEnd == nil {
 		return end
 	}
@@ -101,7 +103,7 @@ func lagEnd(end int64, recordsEnd *int64) int64 {
 // consumes. Record ages are relative to now. If the group does not exist, the error wraps
 // kerr.GroupIDNotFound.
 func (cl *Client) DescribeGroup(ctx context.Context, name string, now time.Time) (GroupDescription, error) {
-	g, err := cl.describeGroupAndLag(ctx, name, now)
+	g, err := cl.DescribeGroupAndLag(ctx, name, now)
 	if err == nil {
 		err = cl.addUnconsumedPartitions(ctx, &g)
 	}
@@ -121,7 +123,7 @@ func (cl *Client) findMissingTopics(ctx context.Context, g GroupDescription) []s
 	if len(unassigned) == 0 {
 		return nil
 	}
-	topics, _ := cl.kadm.ListTopics(ctx, unassigned...) // the description is useful without them
+	topics, _ := cl.Kadm.ListTopics(ctx, unassigned...) // the description is useful without them
 	return slices.DeleteFunc(unassigned, func(topic string) bool {
 		err := topics[topic].Err
 		return !errors.Is(err, kerr.UnknownTopicOrPartition) && !errors.Is(err, kerr.InvalidTopicException)
@@ -137,7 +139,7 @@ func (cl *Client) clearLagOfEmptyPartitions(ctx context.Context, g *GroupDescrip
 			uncommitted[p.Topic] = append(uncommitted[p.Topic], p.Partition)
 		}
 	}
-	starts := cl.optionalOffsets(ctx, uncommitted, TimestampEarliest)
+	starts := cl.OptionalOffsets(ctx, uncommitted, TimestampEarliest)
 	for i := range g.Partitions {
 		p := &g.Partitions[i]
 		if start := starts.Lookup(p.Topic, p.Partition); start != nil && *start >= *p.End {
@@ -146,9 +148,9 @@ func (cl *Client) clearLagOfEmptyPartitions(ctx context.Context, g *GroupDescrip
 	}
 }
 
-// describeGroupAndLag is like DescribeGroup but omits partitions without a member or committed
+// DescribeGroupAndLag is like DescribeGroup but omits partitions without a member or committed
 // offset.
-func (cl *Client) describeGroupAndLag(ctx context.Context, name string, now time.Time) (GroupDescription, error) {
+func (cl *Client) DescribeGroupAndLag(ctx context.Context, name string, now time.Time) (GroupDescription, error) {
 	g, assigned, err := cl.DescribeMembers(ctx, name)
 	switch {
 	case err != nil:
@@ -163,7 +165,7 @@ func (cl *Client) describeGroupAndLag(ctx context.Context, name string, now time
 // DescribeMembers returns a group's description, without lag, and its partition assignments. Those
 // of a share group are in the description instead, because a partition can have several members.
 func (cl *Client) DescribeMembers(ctx context.Context, name string) (GroupDescription, Assignments, error) {
-	described, err := cl.kadm.DescribeGroups(ctx, name)
+	described, err := cl.Kadm.DescribeGroups(ctx, name)
 	d := described[name]
 	// DescribeGroups describes only classic groups, and reports the others as dead or not found.
 	if err == nil && (d.State == "Dead" || errors.Is(d.Err, kerr.GroupIDNotFound)) {
@@ -231,9 +233,9 @@ func (cl *Client) describeHeartbeatGroup(ctx context.Context, name string) (Grou
 func (cl *Client) describeConsumerProtocolGroup(
 	ctx context.Context, name string,
 ) (GroupDescription, Assignments, error) {
-	described, err := cl.kadm.DescribeConsumerGroups(ctx, name)
+	described, err := cl.Kadm.DescribeConsumerGroups(ctx, name)
 	d, known := described[name]
-	if !known && err != nil && !cl.lacksRequest(ctx, kmsg.ConsumerGroupDescribe) {
+	if !known && err != nil && !cl.LacksRequest(ctx, kmsg.ConsumerGroupDescribe) {
 		return GroupDescription{}, nil, err
 	}
 	if !known || errors.Is(d.Err, kerr.GroupIDNotFound) || errors.Is(d.Err, kerr.UnsupportedVersion) {
@@ -282,7 +284,7 @@ func (a Assignments) add(topic string, partition int32, member string) {
 // measureLag fills in the offsets and lag of every partition that has a committed offset or an
 // assigned member.
 func (cl *Client) measureLag(ctx context.Context, g *GroupDescription, assigned Assignments, now time.Time) error {
-	responses, err := cl.kadm.FetchOffsets(ctx, g.Name)
+	responses, err := cl.Kadm.FetchOffsets(ctx, g.Name)
 	if err != nil {
 		return GroupError(g.Name, err)
 	}
@@ -291,20 +293,20 @@ func (cl *Client) measureLag(ctx context.Context, g *GroupDescription, assigned 
 		both := union(responses[topic], assigned[topic])
 		partitions[topic] = slices.Sorted(maps.Keys(both))
 	}
-	// optionalOffsets omits the offsets that the leaders do not report in time.
-	starts := cl.optionalOffsets(ctx, partitions, TimestampEarliest)
+	// OptionalOffsets omits the offsets that the leaders do not report in time.
+	starts := cl.OptionalOffsets(ctx, partitions, TimestampEarliest)
 	// The committed offsets are fetched again after the log start offsets. An application may have
 	// committed and deleted records since the first fetch, and those must not count as deleted unread.
-	if responses, err = cl.kadm.FetchOffsets(ctx, g.Name); err != nil {
+	if responses, err = cl.Kadm.FetchOffsets(ctx, g.Name); err != nil {
 		return GroupError(g.Name, err)
 	}
-	ends, recordsEnds := cl.optionalEnds(ctx, partitions)
+	ends, recordsEnds := cl.OptionalEnds(ctx, partitions)
 	if err := ctx.Err(); err != nil {
 		return Translate(err)
 	}
 	g.Partitions = []GroupPartition{}
 	for _, topic := range slices.Sorted(maps.Keys(partitions)) {
-		// With the metadata, lagSeconds need not look up the leader of each partition.
+		// With the metadata, LagSeconds need not look up the leader of each partition.
 		metadata, _ := cl.TopicDetails(ctx, topic) // after an error, LagSeconds may stay unknown
 		for _, p := range partitions[topic] {
 			progress := GroupPartition{
@@ -318,11 +320,11 @@ func (cl *Client) measureLag(ctx context.Context, g *GroupDescription, assigned 
 				progress.Offset = &r.At
 			}
 			if progress.Offset != nil && progress.End != nil && !progress.IsBeyondEnd() {
-				end := lagEnd(*progress.End, recordsEnds.Lookup(topic, p))
+				end := LagEnd(*progress.End, recordsEnds.Lookup(topic, p))
 				waiting, deleted := splitLag(*progress.Offset, starts.Lookup(topic, p), end)
 				progress.Lag = &waiting
 				progress.DeletedUnread = deleted
-				progress.LagSeconds = cl.lagSeconds(ctx, metadata, progress, *progress.Offset+deleted, now)
+				progress.LagSeconds = cl.LagSeconds(ctx, metadata, progress, *progress.Offset+deleted, now)
 				g.LagRecords += waiting
 				g.DeletedUnread += deleted
 			}
@@ -352,7 +354,7 @@ func (cl *Client) addUnconsumedPartitions(ctx context.Context, g *GroupDescripti
 			unconsumed[p.Topic] = append(unconsumed[p.Topic], p.Partition)
 		}
 	})
-	ends := cl.optionalOffsets(ctx, unconsumed, TimestampLatest)
+	ends := cl.OptionalOffsets(ctx, unconsumed, TimestampLatest)
 	for topic, partitions := range unconsumed {
 		for _, p := range partitions {
 			g.Partitions = append(g.Partitions, GroupPartition{Topic: topic, Partition: p, End: ends.Lookup(topic, p)})
@@ -378,9 +380,9 @@ func union[K comparable, A, B any](a map[K]A, b map[K]B) map[K]bool {
 	return both
 }
 
-// lagSeconds returns the age in seconds of the first record at or after offset next, or nil if it
+// LagSeconds returns the age in seconds of the first record at or after offset next, or nil if it
 // cannot be determined.
-func (cl *Client) lagSeconds(
+func (cl *Client) LagSeconds(
 	ctx context.Context, metadata kadm.TopicDetails, progress GroupPartition, next int64, now time.Time,
 ) *float64 {
 	if *progress.Lag == 0 {

@@ -13,7 +13,7 @@ import (
 // deleted ones, sorted, and the joined errors of the others. The result is nil if the whole request has
 // failed.
 func (cl *Client) DeleteGroups(ctx context.Context, names []string) ([]string, error) {
-	responses, err := cl.kadm.DeleteGroups(ctx, names...)
+	responses, err := cl.Kadm.DeleteGroups(ctx, names...)
 	if err != nil {
 		return nil, Translate(err)
 	}
@@ -49,7 +49,7 @@ func (cl *Client) DeleteOffsets(ctx context.Context, group string, topics []stri
 			partitions.Add(topic, p)
 		}
 	}
-	responses, err := cl.kadm.DeleteOffsets(ctx, group, partitions)
+	responses, err := cl.Kadm.DeleteOffsets(ctx, group, partitions)
 	if err != nil {
 		return nil, errors.Join(append(errs, GroupError(group, err))...)
 	}

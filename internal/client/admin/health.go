@@ -119,7 +119,7 @@ func (s *survey) singleReplicaWarnings() []string {
 	}
 	var names []string
 	for _, t := range s.meta.Topics.Sorted() {
-		if replicationOf(t).Min == 1 {
+		if ReplicationOf(t).Min == 1 {
 			names = append(names, t.Topic)
 		}
 	}
@@ -237,7 +237,7 @@ func (cl *Client) addingReplicas(ctx context.Context, partitions kadm.TopicsSet)
 // minISRs returns min.insync.replicas by topic. After an error, it omits the affected topics.
 func (cl *Client) minISRs(ctx context.Context, topics []string) (map[string]int, error) {
 	const key = "min.insync.replicas"
-	configs, err := cl.topicConfigs(ctx, topics, key)
+	configs, err := cl.TopicConfigs(ctx, topics, key)
 	minISR := map[string]int{}
 	for topic, c := range configs {
 		minISR[topic], _ = strconv.Atoi(c[key])

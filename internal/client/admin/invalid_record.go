@@ -21,7 +21,7 @@ func (cl *Client) ExplainInvalidRecord(ctx context.Context, topic string, err er
 	const keysKey, valuesKey = "confluent.key.schema.validation", "confluent.value.schema.validation"
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	all, _ := cl.topicConfigs(ctx, []string{topic}, policyKey, keysKey, valuesKey) // an error omits the topic
+	all, _ := cl.TopicConfigs(ctx, []string{topic}, policyKey, keysKey, valuesKey) // an error omits the topic
 	configs, isKnown := all[topic]
 	var rules, hints []string
 	if !isKnown || strings.Contains(configs[policyKey], "compact") {

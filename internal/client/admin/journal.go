@@ -54,7 +54,7 @@ type RebalanceTrigger struct {
 // GroupJournal returns the journal of a group from its coordinator, which must be a Moldau broker.
 // It needs DESCRIBE on the group. The journal of an unknown group is empty.
 func (cl *Client) GroupJournal(ctx context.Context, name string) (j Journal, err error) {
-	coordinator := cl.kadm.FindGroupCoordinators(ctx, name)[name]
+	coordinator := cl.Kadm.FindGroupCoordinators(ctx, name)[name]
 	if coordinator.Err != nil {
 		return j, GroupError(name, coordinator.Err)
 	}
@@ -62,7 +62,7 @@ func (cl *Client) GroupJournal(ctx context.Context, name string) (j Journal, err
 	req.UnknownTags.Set(wire.JournalTag, []byte{1}) // this tagged field asks for the journal
 	// The request goes straight to the coordinator. Otherwise franz-go would split it into a new
 	// request per coordinator, without the tagged field.
-	resp, err := req.RequestWith(ctx, retryingBroker{cl.kafka.Broker(int(coordinator.NodeID))})
+	resp, err := req.RequestWith(ctx, retryingBroker{cl.Kafka.Broker(int(coordinator.NodeID))})
 	if err != nil {
 		return j, GroupError(name, err)
 	}

@@ -40,8 +40,8 @@ func (cl *Client) leaderOffsets(ctx context.Context, topics kadm.TopicDetails, t
 // readLeaderOffsets adds the offsets that a broker reports to found.
 func (cl *Client) readLeaderOffsets(ctx context.Context, leader int32, req *kmsg.ListOffsetsRequest, found Offsets) {
 	// After an error the offsets are unknown.
-	_ = retryFor(ctx, newLeaderWait, func() (notReady error) {
-		resp, err := req.RequestWith(ctx, retryingBroker{cl.kafka.Broker(int(leader))})
+	_ = RetryFor(ctx, newLeaderWait, func() (notReady error) {
+		resp, err := req.RequestWith(ctx, retryingBroker{cl.Kafka.Broker(int(leader))})
 		if err != nil {
 			return nil // the client has retried already
 		}
@@ -74,9 +74,9 @@ func partitionsByLeader(topics kadm.TopicDetails) map[int32]map[string][]int32 {
 	return byLeader
 }
 
-// optionalOffsets is like ListOffsets, but omits what the leaders do not report within
+// OptionalOffsets is like ListOffsets, but omits what the leaders do not report within
 // UsageTimeout, so that a silent broker does not hold up a listing.
-func (cl *Client) optionalOffsets(ctx context.Context, partitions map[string][]int32, timestamp int64) Offsets {
+func (cl *Client) OptionalOffsets(ctx context.Context, partitions map[string][]int32, timestamp int64) Offsets {
 	ctx, cancel := context.WithTimeout(ctx, UsageTimeout)
 	defer cancel()
 	found, _ := cl.ListOffsets(ctx, partitions, timestamp, ReadUncommitted) // the rest is unknown

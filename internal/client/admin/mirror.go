@@ -48,7 +48,7 @@ func (cl *Client) runMirrorCommand(
 ) ([]mirrorctl.Report, error) {
 	// A command may take longer than other requests, and would delay them on a shared connection.
 	own := []kgo.Opt{kgo.RequestTimeoutOverhead(mirrorResponseTimeout)}
-	kafka, err := kgo.NewClient(slices.Concat(cl.kafka.Opts(), own)...)
+	kafka, err := kgo.NewClient(slices.Concat(cl.Kafka.Opts(), own)...)
 	if err != nil {
 		return nil, err
 	}
@@ -77,7 +77,7 @@ func (cl *Client) runMirrorCommand(
 		case !reply.Retriable || time.Since(start) >= patience:
 			return nil, &Error{Message: reply.Error}
 		}
-		if err := env.Sleep(ctx, env.RealClock{}, retryBackoff); err != nil {
+		if err := env.Sleep(ctx, env.RealClock{}, RetryBackoff); err != nil {
 			return nil, err
 		}
 	}

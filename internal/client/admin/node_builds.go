@@ -38,7 +38,7 @@ func (s *survey) readProcesses(ctx context.Context) (voters []int32) {
 		}
 		wg.Go(func() {
 			req := wire.DiagnosticsRequest{Diagnostic: wire.NodeDiagnostic}
-			content, err := requestDiagnostic(ctx, s.client.kafka.Broker(int(b.ID)), req)
+			content, err := requestDiagnostic(ctx, s.client.Kafka.Broker(int(b.ID)), req)
 			if err == nil && json.Unmarshal(content, &reports[i]) == nil {
 				s.brokers[i].Process = processOf(reports[i])
 			}

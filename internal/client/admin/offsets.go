@@ -105,11 +105,11 @@ const electionRetriesMax = 40
 // OFFSET_NOT_AVAILABLE (KIP-207). The Kafka client does not retry that error.
 func (cl *Client) requestOffsets(ctx context.Context, req *kmsg.ListOffsetsRequest) []kgo.ResponseShard {
 	for retries := 0; ; retries++ {
-		shards := cl.kafka.RequestSharded(ctx, req)
+		shards := cl.Kafka.RequestSharded(ctx, req)
 		if retries == electionRetriesMax || !slices.ContainsFunc(shards, offsetNotAvailable) {
 			return shards
 		}
-		if env.Sleep(ctx, env.RealClock{}, retryBackoff) != nil {
+		if env.Sleep(ctx, env.RealClock{}, RetryBackoff) != nil {
 			return shards
 		}
 	}

@@ -28,9 +28,9 @@ func call[Q, R any](ctx context.Context, to kmsg.Requestor, op adminop.Op[Q, R],
 
 const noTopic = ""
 
-// callBroker is call for one broker, which the error names.
-func callBroker[Q, R any](ctx context.Context, cl *Client, id int32, op adminop.Op[Q, R], request Q) (R, error) {
-	result, err := call(ctx, cl.kafka.Broker(int(id)), op, request, noTopic)
+// CallBroker is call for one broker, which the error names.
+func CallBroker[Q, R any](ctx context.Context, cl *Client, id int32, op adminop.Op[Q, R], request Q) (R, error) {
+	result, err := call(ctx, cl.Kafka.Broker(int(id)), op, request, noTopic)
 	if err != nil {
 		return result, fmt.Errorf("broker %d: %w", id, err)
 	}

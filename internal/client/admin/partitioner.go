@@ -23,7 +23,7 @@ const (
 func (cl *Client) DetectPartitioner(ctx context.Context, topic string) partitioning.Hash {
 	ctx, cancel := context.WithTimeout(ctx, sampleTimeout)
 	defer cancel()
-	details, err := cl.kadm.ListTopicsWithInternal(kadm.WithAuthorizedOps(ctx), topic)
+	details, err := cl.Kadm.ListTopicsWithInternal(kadm.WithAuthorizedOps(ctx), topic)
 	partitions := int32(len(details[topic].Partitions))
 	// A denied Fetch would appear in the broker's audit log.
 	mayRead := slices.Contains(details[topic].AuthorizedOperations, kadm.OpRead)

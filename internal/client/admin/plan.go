@@ -200,7 +200,7 @@ func (cl *Client) readAssignment(ctx context.Context, draining []int32) (*assign
 		return nil, err
 	}
 	// This must follow the list: a reassignment that ends in between then has its final replicas.
-	meta, err := cl.kadm.Metadata(ctx)
+	meta, err := cl.Kadm.Metadata(ctx)
 	if err != nil {
 		return nil, Translate(err)
 	}

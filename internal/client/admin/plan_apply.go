@@ -137,8 +137,8 @@ func (cl *Client) StartMoves(ctx context.Context, plan *Plan) error {
 // checkDrained returns an error if a broker still has replicas, because a partition was created on
 // it after the plan was made.
 func (cl *Client) checkDrained(ctx context.Context, brokers []int32) error {
-	return retryFor(ctx, metadataDelayMax, func() error {
-		topics, err := cl.kadm.ListTopicsWithInternal(ctx)
+	return RetryFor(ctx, metadataDelayMax, func() error {
+		topics, err := cl.Kadm.ListTopicsWithInternal(ctx)
 		topics.EachPartition(func(p kadm.PartitionDetail) {
 			isOnDrainedBroker := len(without(p.Replicas, brokers)) < len(p.Replicas)
 			if isOnDrainedBroker {
@@ -237,7 +237,7 @@ func (a *applier) observe(ctx context.Context) (settled bool, err error) {
 	for tp := range a.running {
 		partitions.Add(tp.Topic, tp.Partition)
 	}
-	meta, err := a.cl.kadm.Metadata(ctx, partitions.Topics()...)
+	meta, err := a.cl.Kadm.Metadata(ctx, partitions.Topics()...)
 	if err != nil {
 		return false, Translate(err)
 	}
@@ -336,7 +336,7 @@ func (a *applier) start(ctx context.Context, moves []Move) error {
 		if len(submitted) == 0 {
 			continue
 		}
-		resp, err := req.RequestWith(ctx, a.cl.kafka)
+		resp, err := req.RequestWith(ctx, a.cl.Kafka)
 		if err == nil {
 			err = kerr.ErrorForCode(resp.ErrorCode)
 		}
@@ -406,7 +406,7 @@ func (cl *Client) electPreferred(ctx context.Context, partitions kadm.TopicsSet)
 		for _, tp := range chunk {
 			set.Add(tp.Topic, tp.Partition)
 		}
-		results, err := cl.kadm.ElectLeaders(ctx, kadm.ElectPreferredReplica, set)
+		results, err := cl.Kadm.ElectLeaders(ctx, kadm.ElectPreferredReplica, set)
 		if err != nil {
 			return Translate(err)
 		}

@@ -215,7 +215,7 @@ func (cl *Client) CheckDirMove(ctx context.Context, m DirMove) error {
 func (cl *Client) MoveBetweenDirs(ctx context.Context, m DirMove, onProgress func(Progress)) error {
 	var req kadm.AlterReplicaLogDirsReq
 	req.Add(m.Dir, m.partitionSet())
-	results, err := cl.kadm.AlterBrokerReplicaLogDirs(ctx, m.Broker, req)
+	results, err := cl.Kadm.AlterBrokerReplicaLogDirs(ctx, m.Broker, req)
 	if err != nil {
 		return Translate(err)
 	}

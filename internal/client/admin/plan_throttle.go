@@ -119,7 +119,7 @@ func (a *applier) loadPermanentLists(ctx context.Context, lists map[string]throt
 			unchecked = append(unchecked, topic)
 		}
 	}
-	configs, err := a.cl.topicConfigs(ctx, unchecked, leaderReplicasKey, followerReplicasKey)
+	configs, err := a.cl.TopicConfigs(ctx, unchecked, leaderReplicasKey, followerReplicasKey)
 	if err != nil {
 		return err
 	}
@@ -160,7 +160,7 @@ func (cl *Client) setThrottledReplicas(ctx context.Context, topicsByLists map[th
 		if len(changes) == 0 {
 			continue
 		}
-		if err := firstAlterError(cl.kadm.AlterTopicConfigs(ctx, changes, topics...)); err != nil {
+		if err := firstAlterError(cl.Kadm.AlterTopicConfigs(ctx, changes, topics...)); err != nil {
 			return err
 		}
 	}
@@ -171,11 +171,11 @@ func (cl *Client) setThrottledReplicas(ctx context.Context, topicsByLists map[th
 // the live brokers, as kafka-reassign-partitions.sh --verify does. It keeps a list that is "*", and
 // then also the rates, because that is an operator's permanent setting.
 func (cl *Client) removeThrottles(ctx context.Context) error {
-	topics, err := cl.kadm.ListTopicsWithInternal(ctx)
+	topics, err := cl.Kadm.ListTopicsWithInternal(ctx)
 	if err != nil {
 		return Translate(err)
 	}
-	configs, err := cl.topicConfigs(ctx, topics.Names(), leaderReplicasKey, followerReplicasKey)
+	configs, err := cl.TopicConfigs(ctx, topics.Names(), leaderReplicasKey, followerReplicasKey)
 	if err != nil {
 		return err
 	}
@@ -204,11 +204,11 @@ func (cl *Client) removeThrottles(ctx context.Context) error {
 }
 
 func (cl *Client) alterLiveBrokers(ctx context.Context, changes ...kadm.AlterConfig) error {
-	brokers, err := cl.kadm.ListBrokers(ctx)
+	brokers, err := cl.Kadm.ListBrokers(ctx)
 	if err != nil {
 		return Translate(err)
 	}
-	return firstAlterError(cl.kadm.AlterBrokerConfigs(ctx, changes, brokers.NodeIDs()...))
+	return firstAlterError(cl.Kadm.AlterBrokerConfigs(ctx, changes, brokers.NodeIDs()...))
 }
 
 // cordon keeps new replicas off brokers (KIP-1066).
@@ -216,7 +216,7 @@ func (cl *Client) cordon(ctx context.Context, brokers []int32) error {
 	if len(brokers) == 0 {
 		return nil // an empty list would set the default of the whole cluster
 	}
-	return firstAlterError(cl.kadm.AlterBrokerConfigs(ctx, []kadm.AlterConfig{
+	return firstAlterError(cl.Kadm.AlterBrokerConfigs(ctx, []kadm.AlterConfig{
 		{Name: "cordoned.log.dirs", Value: new("*")},
 	}, brokers...))
 }

@@ -21,7 +21,7 @@ const PropagationTimeout = 3 * time.Second
 func (cl *Client) AwaitPropagation(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, PropagationTimeout)
 	defer cancel()
-	brokers, err := cl.kadm.ListBrokers(ctx)
+	brokers, err := cl.Kadm.ListBrokers(ctx)
 	if err != nil || len(brokers) < 2 {
 		return
 	}
@@ -33,7 +33,7 @@ func (cl *Client) AwaitPropagation(ctx context.Context) {
 			req.TimeoutMillis = int32(PropagationTimeout.Milliseconds())
 			// The error is ignored, because a broker that is down catches up before it serves
 			// clients.
-			_, _ = cl.kafka.Broker(int(id)).Request(ctx, req)
+			_, _ = cl.Kafka.Broker(int(id)).Request(ctx, req)
 		})
 	}
 	wg.Wait()

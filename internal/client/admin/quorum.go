@@ -194,7 +194,7 @@ func (cl *Client) AddVoter(ctx context.Context, node int32) error {
 	}
 	req := kmsg.NewPtrAddRaftVoterRequest()
 	req.VoterID, req.VoterDirectoryID = node, m.Directory
-	resp, err := req.RequestWith(ctx, cl.kafka)
+	resp, err := req.RequestWith(ctx, cl.Kafka)
 	if err != nil {
 		return Translate(err)
 	}
@@ -209,7 +209,7 @@ func (cl *Client) RemoveVoter(ctx context.Context, node int32) error {
 	}
 	req := kmsg.NewPtrRemoveRaftVoterRequest()
 	req.VoterID, req.VoterDirectoryID = node, m.Directory
-	resp, err := req.RequestWith(ctx, cl.kafka)
+	resp, err := req.RequestWith(ctx, cl.Kafka)
 	if err != nil {
 		return Translate(err)
 	}
@@ -225,7 +225,7 @@ func (cl *Client) UnregisterBroker(ctx context.Context, broker int32, force bool
 	if errors.Is(err, ErrNoQuorum) || (err != nil && !force) {
 		return err
 	}
-	meta, err := cl.kadm.Metadata(ctx)
+	meta, err := cl.Kadm.Metadata(ctx)
 	if err != nil {
 		return Translate(err)
 	}
@@ -244,7 +244,7 @@ func (cl *Client) UnregisterBroker(ctx context.Context, broker int32, force bool
 	}
 	req := kmsg.NewPtrUnregisterBrokerRequest()
 	req.BrokerID = broker
-	resp, err := req.RequestWith(ctx, cl.kafka)
+	resp, err := req.RequestWith(ctx, cl.Kafka)
 	if err != nil {
 		return Translate(err)
 	}

@@ -46,7 +46,7 @@ func (cl *Client) ListQuotas(ctx context.Context, filter QuotaEntity, exact bool
 		}
 		components = append(components, c)
 	}
-	described, err := cl.kadm.DescribeClientQuotas(ctx, exact, components)
+	described, err := cl.Kadm.DescribeClientQuotas(ctx, exact, components)
 	if err != nil {
 		return nil, Translate(err)
 	}
@@ -127,7 +127,7 @@ func (cl *Client) DeleteQuotas(ctx context.Context, entity QuotaEntity, keys []s
 func (cl *Client) alterQuotasUnchecked(
 	ctx context.Context, entity QuotaEntity, set map[string]float64, remove []string,
 ) error {
-	if err := sendQuotaChange(ctx, cl.kadm.AlterClientQuotas, entity, set, remove); err != nil {
+	if err := sendQuotaChange(ctx, cl.Kadm.AlterClientQuotas, entity, set, remove); err != nil {
 		return err
 	}
 	cl.AwaitPropagation(ctx) // until every live broker has applied the change
@@ -136,7 +136,7 @@ func (cl *Client) alterQuotasUnchecked(
 
 // CheckQuotas returns the error that the brokers would give AlterQuotas, and changes nothing.
 func (cl *Client) CheckQuotas(ctx context.Context, entity QuotaEntity, set map[string]float64, remove []string) error {
-	return sendQuotaChange(ctx, cl.kadm.ValidateAlterClientQuotas, entity, set, remove)
+	return sendQuotaChange(ctx, cl.Kadm.ValidateAlterClientQuotas, entity, set, remove)
 }
 
 // quotaSender is kadm's AlterClientQuotas or ValidateAlterClientQuotas.

@@ -61,7 +61,7 @@ func (s reassignmentSet) partitions() (set kadm.TopicsSet) {
 func (cl *Client) listReassignments(ctx context.Context) (reassignmentSet, error) {
 	req := kmsg.NewPtrListPartitionReassignmentsRequest()
 	req.TimeoutMillis = cl.timeoutMillis
-	resp, err := req.RequestWith(ctx, cl.kafka)
+	resp, err := req.RequestWith(ctx, cl.Kafka)
 	if err == nil {
 		err = kerr.ErrorForCode(resp.ErrorCode)
 	}
@@ -102,7 +102,7 @@ func (cl *Client) CancelSelected(ctx context.Context, isSelected func(Reassignme
 	for _, r := range running {
 		req.CancelAssign(r.Topic, r.Partition)
 	}
-	results, err := cl.kadm.AlterPartitionAssignments(ctx, req)
+	results, err := cl.Kadm.AlterPartitionAssignments(ctx, req)
 	if err != nil {
 		return cancelled, Translate(err)
 	}
@@ -139,7 +139,7 @@ func (cl *Client) replicaSizes(ctx context.Context, partitions kadm.TopicsSet) (
 	}
 	sizes := logSizeSet{map[moldau.TopicPartition]map[int32]int64{}, map[int32]bool{}}
 	var firstErr error
-	for _, shard := range cl.kafka.RequestSharded(ctx, req) {
+	for _, shard := range cl.Kafka.RequestSharded(ctx, req) {
 		resp, _ := shard.Resp.(*kmsg.DescribeLogDirsResponse)
 		if shard.Err == nil {
 			shard.Err = kerr.ErrorForCode(resp.ErrorCode)

@@ -24,7 +24,8 @@ const RecordBytesMax, RecordHeadersMax = 16 << 20, 1024
 // only its offset and timestamp if it is TooLarge.
 type decoder func(record.Batch, *record.Codecs) iter.Seq2[record.Excerpt, error]
 
-func boundedRecords(b record.Batch, c *record.Codecs) iter.Seq2[record.Excerpt, error] {
+// BoundedRecords is the decoder that keeps to RecordBytesMax and RecordHeadersMax.
+func BoundedRecords(b record.Batch, c *record.Codecs) iter.Seq2[record.Excerpt, error] {
 	return b.Excerpts(c, record.Limits{RecordBytes: RecordBytesMax, Headers: RecordHeadersMax})
 }
 
@@ -48,7 +49,7 @@ func (r Record) IsComplete() bool { return !r.TooLarge && len(r.Headers) < Recor
 // It decodes one record at a time, because a batch of a few kilobytes can hold millions of records or
 // headers, and the caller may be a broker.
 func (cl *Client) visitRecords(ctx context.Context, q fetchQuery, visit func(Record) bool) (next int64, err error) {
-	return cl.visitDecoded(ctx, q, boundedRecords, visit)
+	return cl.visitDecoded(ctx, q, BoundedRecords, visit)
 }
 
 // visitDecoded is visitRecords with another decoder.
@@ -69,7 +70,7 @@ func (cl *Client) visitDecoded(
 func (cl *Client) VisitFetched(
 	ctx context.Context, rp *kmsg.FetchResponseTopicPartition, from int64, visit func(Record) bool,
 ) (next int64, err error) {
-	return cl.decodeFetched(ctx, rp, from, boundedRecords, visit)
+	return cl.decodeFetched(ctx, rp, from, BoundedRecords, visit)
 }
 
 func (cl *Client) decodeFetched(
@@ -145,8 +146,8 @@ func (f *abortFilter) isVisible(b record.Batch) bool {
 func (cl *Client) ReadRecords(
 	ctx context.Context, topic string, partition int32, r OffsetRange, visit func(Record),
 ) error {
-	// readRange fetches until the range, whose end is exclusive, is exhausted.
-	return cl.readRange(ctx, topic, partition, &r, boundedRecords, func(found Record) bool {
+	// ReadRange fetches until the range, whose end is exclusive, is exhausted.
+	return cl.ReadRange(ctx, topic, partition, &r, BoundedRecords, func(found Record) bool {
 		visit(found)
 		return true
 	})
@@ -187,6 +188,36 @@ func (cl *Client) ReadCommittedRecords(
 		default:
 			time.Sleep(pause) // the next request fails if ctx has ended
 		}
+	}
+	return nil
+}
+
+// ReadRange calls visit for the records in r, including uncommitted ones, until it returns false. It
+// advances r.Start past the records for which visit returned true.
+func (cl *Client) ReadRange(
+	ctx context.Context, topic string, partition int32, r *OffsetRange, decode decoder, visit func(Record) bool,
+) error {
+	// The fetches start small, because few records may be needed, and then double in size.
+	q := fetchQuery{topic: topic, partition: partition, isolation: ReadUncommitted, bytesMax: firstFetchBytes}
+	isStopped := false
+	fetch := func() error {
+		q.offset = r.Start
+		// visitDecoded sends one Fetch request, and returns the offset at which to continue.
+		next, err := cl.visitDecoded(ctx, q, decode, func(found Record) bool {
+			isStopped = int64(found.Offset) >= r.End || !visit(found)
+			return !isStopped
+		})
+		r.Start = min(next, r.End)
+		if err == nil && next == q.offset && !isStopped {
+			return fmt.Errorf("the leader of %s-%d returns no data at offset %d", topic, partition, next)
+		}
+		return err
+	}
+	for r.Start < r.End && !isStopped {
+		if err := RetryUnlessPermanent(ctx, fetch); err != nil {
+			return err
+		}
+		q.bytesMax = min(2*q.bytesMax, fetchBytesMax)
 	}
 	return nil
 }

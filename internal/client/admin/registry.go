@@ -21,7 +21,7 @@ func (cl *Client) RegistryURLs(ctx context.Context) (urls []string, firstErr err
 	req := kmsg.NewPtrMetadataRequest()
 	// Only the brokers are needed. A nil list would ask for all topics.
 	req.Topics = []kmsg.MetadataRequestTopic{}
-	metadata, err := req.RequestWith(ctx, cl.kafka)
+	metadata, err := req.RequestWith(ctx, cl.Kafka)
 	if err != nil {
 		return nil, Translate(err)
 	}
@@ -51,7 +51,7 @@ func (cl *Client) registryConfigs(ctx context.Context, broker int32) (map[string
 		ResourceName: strconv.Itoa(int(broker)),
 		ConfigNames:  []string{config.RegistryListenerKey, httpProtocolKey},
 	}}
-	resp, err := req.RequestWith(ctx, cl.kafka)
+	resp, err := req.RequestWith(ctx, cl.Kafka)
 	if err != nil {
 		return nil, Translate(err)
 	}

@@ -52,7 +52,7 @@ func (cl *Client) RemoteLogs(ctx context.Context, topic string, withSegments boo
 	describe := staterecord.RemoteDescribe{Topic: topic, WithSegments: withSegments}
 	rereads := 0
 	for {
-		page, err := call(ctx, cl.kafka, adminop.DescribeRemoteLogs, describe, topic)
+		page, err := call(ctx, cl.Kafka, adminop.DescribeRemoteLogs, describe, topic)
 		if err != nil {
 			return nil, err
 		}
@@ -238,6 +238,6 @@ func (cl *Client) sendAttach(ctx context.Context, a AttachRequest, step *statere
 		})
 	}
 	req := adminop.AttachRequest{Topic: topic, Step: *step}
-	_, err := call(ctx, viaController{cl.kafka}, adminop.AttachRemoteLogs, req, a.Name)
+	_, err := call(ctx, viaController{cl.Kafka}, adminop.AttachRemoteLogs, req, a.Name)
 	return err
 }

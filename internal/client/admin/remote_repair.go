@@ -20,7 +20,7 @@ const repairPollInterval = 100 * time.Millisecond
 // RepairRemoteSegment asks the replicas of a partition, the leader first, to upload the segment that
 // holds an offset again, until one of them has an intact object. The error has each one's reason.
 func (cl *Client) RepairRemoteSegment(ctx context.Context, topic string, partition int32, offset moldau.Offset) error {
-	topics, err := cl.kadm.ListTopics(ctx, topic)
+	topics, err := cl.Kadm.ListTopics(ctx, topic)
 	if err == nil {
 		err = topics.Error()
 	}
@@ -56,7 +56,7 @@ func (cl *Client) RepairRemoteSegment(ctx context.Context, topic string, partiti
 // its ID, until the repair has finished.
 func (cl *Client) repairOn(ctx context.Context, broker int32, req wire.RemoteRepairRequest) error {
 	for {
-		resp, err := callBroker(ctx, cl, broker, adminop.RepairRemoteSegment, req)
+		resp, err := CallBroker(ctx, cl, broker, adminop.RepairRemoteSegment, req)
 		if err != nil || resp.Finished {
 			return err
 		}

@@ -42,7 +42,7 @@ func (cl *Client) SeekGroup(ctx context.Context, group string, o SeekOptions) ([
 	if len(o.Offsets) > 0 {
 		after, err = cl.validateSeekOffsets(ctx, o.Offsets, o.Source)
 	} else {
-		after, err = cl.resolveSeekOffsets(ctx, o, before)
+		after, err = cl.ResolveSeekOffsets(ctx, o, before)
 	}
 	if err != nil {
 		return nil, err
@@ -63,7 +63,7 @@ func (cl *Client) moveOffsets(ctx context.Context, group string, to Offsets) err
 	if cl.IsShareGroup(ctx, group) {
 		return cl.alterShareOffsets(ctx, group, to)
 	}
-	committed, err := cl.kadm.FetchOffsets(ctx, group)
+	committed, err := cl.Kadm.FetchOffsets(ctx, group)
 	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
 		return GroupError(group, err)
 	}
@@ -71,13 +71,13 @@ func (cl *Client) moveOffsets(ctx context.Context, group string, to Offsets) err
 	if err != nil {
 		return GroupError(group, err)
 	}
-	return cl.commitOffsets(ctx, group, moved)
+	return cl.CommitOffsets(ctx, group, moved)
 }
 
 // withMetadataOf returns o for a commit, with the part of the committed metadata that describes the
 // state of a streams application. It fails if that is unknown, because the commit would erase it.
 func (o Offsets) withMetadataOf(committed kadm.OffsetResponses) (kadm.Offsets, error) {
-	moved := o.toCommitOffsets()
+	moved := o.ToCommitOffsets()
 	for _, offset := range moved.Sorted() {
 		old := committed[offset.Topic][offset.Partition]
 		if old.Err != nil {
@@ -89,7 +89,7 @@ func (o Offsets) withMetadataOf(committed kadm.OffsetResponses) (kadm.Offsets, e
 	return moved, nil
 }
 
-// checkNoMembers returns the error that commitOffsets would meet in a group with active members.
+// checkNoMembers returns the error that CommitOffsets would meet in a group with active members.
 func (cl *Client) checkNoMembers(ctx context.Context, group string) error {
 	// Errors are ignored. A seek creates a missing group, and the coordinator checks the real
 	// commit.
@@ -109,9 +109,9 @@ type OffsetChange struct {
 	After     int64  `json:"after"`
 }
 
-// commitOffsets commits offsets for a group that has no active members.
-func (cl *Client) commitOffsets(ctx context.Context, group string, offsets kadm.Offsets) error {
-	responses, err := cl.kadm.CommitOffsets(ctx, group, offsets)
+// CommitOffsets commits offsets for a group that has no active members.
+func (cl *Client) CommitOffsets(ctx context.Context, group string, offsets kadm.Offsets) error {
+	responses, err := cl.Kadm.CommitOffsets(ctx, group, offsets)
 	if err == nil {
 		err = responses.Error()
 	}
@@ -121,9 +121,9 @@ func (cl *Client) commitOffsets(ctx context.Context, group string, offsets kadm.
 	return nil
 }
 
-// resolveSeekOffsets resolves o.To in the selected partitions of o.Topics or, if that is empty, of the
+// ResolveSeekOffsets resolves o.To in the selected partitions of o.Topics or, if that is empty, of the
 // topics in before. It returns an error if an offset is out of range.
-func (cl *Client) resolveSeekOffsets(ctx context.Context, o SeekOptions, before Offsets) (Offsets, error) {
+func (cl *Client) ResolveSeekOffsets(ctx context.Context, o SeekOptions, before Offsets) (Offsets, error) {
 	if len(o.Topics) == 0 {
 		o.Topics = slices.Sorted(maps.Keys(before))
 	}
@@ -205,7 +205,7 @@ func (cl *Client) fetchGroupOffsets(ctx context.Context, name string) (Offsets, 
 		progress, err := cl.fetchShareProgress(ctx, name)
 		return progress.starts, err
 	}
-	responses, err := cl.kadm.FetchOffsets(ctx, name)
+	responses, err := cl.Kadm.FetchOffsets(ctx, name)
 	if err != nil {
 		return nil, GroupError(name, err)
 	}
@@ -240,8 +240,8 @@ func (o Offsets) ToSortedList(group string) []GroupOffset {
 	return list
 }
 
-// toCommitOffsets converts o to the type that kadm accepts for commits.
-func (o Offsets) toCommitOffsets() kadm.Offsets {
+// ToCommitOffsets converts o to the type that kadm accepts for commits.
+func (o Offsets) ToCommitOffsets() kadm.Offsets {
 	var out kadm.Offsets
 	for topic, partitions := range o {
 		for p, at := range partitions {

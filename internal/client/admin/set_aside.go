@@ -34,7 +34,7 @@ func (cl *Client) ListSetAside(ctx context.Context) (SetAsideList, error) {
 			list.Unasked = append(list.Unasked, b.ID)
 			continue
 		}
-		logs, err := callBroker(ctx, cl, b.ID, adminop.ListSetAside, adminop.None{})
+		logs, err := CallBroker(ctx, cl, b.ID, adminop.ListSetAside, adminop.None{})
 		if err != nil && !errors.Is(err, adminop.ErrUnsupported) { // Apache Kafka sets nothing aside
 			return list, err
 		}
@@ -45,7 +45,7 @@ func (cl *Client) ListSetAside(ctx context.Context) (SetAsideList, error) {
 
 // DeleteSetAside deletes records that were set aside, for good.
 func (cl *Client) DeleteSetAside(ctx context.Context, s wire.SetAside) error {
-	_, err := callBroker(ctx, cl, s.Broker, adminop.DeleteSetAside, wire.SetAsideRequest{Name: s.Name})
+	_, err := CallBroker(ctx, cl, s.Broker, adminop.DeleteSetAside, wire.SetAsideRequest{Name: s.Name})
 	return err
 }
 
@@ -57,7 +57,7 @@ func (cl *Client) ReadSetAside(
 	ctx context.Context, s wire.SetAside, onDamage func(), fn func(record.Batch) error,
 ) (damage []string, err error) {
 	for at := new(wire.SegmentPosition); at != nil; {
-		page, err := callBroker(ctx, cl, s.Broker, adminop.ReadSetAside, wire.SetAsideRequest{Name: s.Name, At: *at})
+		page, err := CallBroker(ctx, cl, s.Broker, adminop.ReadSetAside, wire.SetAsideRequest{Name: s.Name, At: *at})
 		if err != nil {
 			return damage, err
 		}

@@ -27,8 +27,8 @@ func (cl *Client) IsShareGroup(ctx context.Context, name string) bool {
 // without their offsets. The error is kerr.GroupIDNotFound if the brokers have no such group, or do
 // not serve share groups.
 func (cl *Client) describeShareMembers(ctx context.Context, name string) (GroupDescription, error) {
-	shard := cl.kafka.RequestSharded(ctx, &kmsg.ShareGroupDescribeRequest{GroupIDs: []string{name}})[0]
-	if shard.Err != nil && cl.lacksRequest(ctx, kmsg.ShareGroupDescribe) {
+	shard := cl.Kafka.RequestSharded(ctx, &kmsg.ShareGroupDescribeRequest{GroupIDs: []string{name}})[0]
+	if shard.Err != nil && cl.LacksRequest(ctx, kmsg.ShareGroupDescribe) {
 		return GroupDescription{}, kerr.GroupIDNotFound
 	}
 	if shard.Err != nil {
@@ -67,9 +67,9 @@ func (cl *Client) describeShareMembers(ctx context.Context, name string) (GroupD
 	return g, nil
 }
 
-// lacksRequest reports whether a broker is known to run a release without the request.
-func (cl *Client) lacksRequest(ctx context.Context, key kmsg.Key) bool {
-	brokers, _ := cl.kadm.ApiVersions(ctx) // after an error, nothing is known
+// LacksRequest reports whether a broker is known to run a release without the request.
+func (cl *Client) LacksRequest(ctx context.Context, key kmsg.Key) bool {
+	brokers, _ := cl.Kadm.ApiVersions(ctx) // after an error, nothing is known
 	for _, b := range brokers {
 		if b.Err != nil {
 			continue
@@ -96,7 +96,7 @@ func (g *GroupDescription) partitionOrNew(topic string, index int32) *GroupParti
 type shareProgress struct{ starts, lags Offsets }
 
 func (cl *Client) fetchShareProgress(ctx context.Context, name string) (shareProgress, error) {
-	groups, err := cl.kadm.DescribeShareGroupOffsets(ctx, name)
+	groups, err := cl.Kadm.DescribeShareGroupOffsets(ctx, name)
 	if shards, ok := errors.AsType[*kadm.ShardErrors](err); ok {
 		err = shards.Errs[0].Err // only the coordinator was asked
 	}
@@ -133,8 +133,8 @@ func (cl *Client) measureShareLag(ctx context.Context, g *GroupDescription, now 
 		partitions[p.Topic] = append(partitions[p.Topic], p.Partition)
 	}
 	// After an error, the values of the affected partitions are unknown.
-	logStarts := cl.optionalOffsets(ctx, partitions, TimestampEarliest)
-	ends, recordsEnds := cl.optionalEnds(ctx, partitions)
+	logStarts := cl.OptionalOffsets(ctx, partitions, TimestampEarliest)
+	ends, recordsEnds := cl.OptionalEnds(ctx, partitions)
 	metadata, _ := cl.TopicDetails(ctx, slices.Sorted(maps.Keys(partitions))...)
 	for i := range g.Partitions {
 		p := &g.Partitions[i]
@@ -143,12 +143,12 @@ func (cl *Client) measureShareLag(ctx context.Context, g *GroupDescription, now 
 		if lag == nil || p.Offset == nil || p.End == nil || p.IsBeyondEnd() {
 			continue
 		}
-		end := lagEnd(*p.End, recordsEnds.Lookup(p.Topic, p.Partition))
+		end := LagEnd(*p.End, recordsEnds.Lookup(p.Topic, p.Partition))
 		waiting, deleted := splitLag(*p.Offset, logStarts.Lookup(p.Topic, p.Partition), end)
 		p.Lag = new(min(*lag, waiting))
 		p.DeletedUnread = deleted
 		// This is the age of the first record at or after the start offset that the log still has.
-		p.LagSeconds = cl.lagSeconds(ctx, metadata, *p, *p.Offset+p.DeletedUnread, now)
+		p.LagSeconds = cl.LagSeconds(ctx, metadata, *p, *p.Offset+p.DeletedUnread, now)
 		g.LagRecords += *p.Lag
 		g.DeletedUnread += p.DeletedUnread
 	}
@@ -157,7 +157,7 @@ func (cl *Client) measureShareLag(ctx context.Context, g *GroupDescription, now 
 
 // alterShareOffsets sets the start offsets of a share group that has no members.
 func (cl *Client) alterShareOffsets(ctx context.Context, name string, starts Offsets) error {
-	results, err := cl.kadm.AlterShareGroupOffsets(ctx, name, starts.toCommitOffsets())
+	results, err := cl.Kadm.AlterShareGroupOffsets(ctx, name, starts.ToCommitOffsets())
 	if err != nil {
 		return GroupError(name, err)
 	}
@@ -179,7 +179,7 @@ func (cl *Client) deleteShareOffsets(ctx context.Context, name string, topics []
 	if err != nil {
 		return nil, err
 	}
-	results, err := cl.kadm.DeleteShareGroupOffsets(ctx, name, topics...)
+	results, err := cl.Kadm.DeleteShareGroupOffsets(ctx, name, topics...)
 	if err != nil {
 		return nil, GroupError(name, err)
 	}

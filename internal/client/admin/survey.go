@@ -62,7 +62,7 @@ type surveyedBroker struct {
 // survey asks the seed for the metadata, and then every broker for a sign of life. The caller must
 // close the result.
 func (cl *Client) survey(ctx context.Context) (*survey, error) {
-	seed := cl.kafka.OptValue(kgo.SeedBrokers).([]string)[0]
+	seed := cl.Kafka.OptValue(kgo.SeedBrokers).([]string)[0]
 	s, err := cl.surveyThrough(ctx, seed)
 	if err != nil {
 		return nil, err
@@ -81,7 +81,7 @@ func (cl *Client) survey(ctx context.Context) (*survey, error) {
 }
 
 func (cl *Client) surveyThrough(ctx context.Context, seed string) (*survey, error) {
-	kafka, err := kgo.NewClient(append(slices.Clone(cl.kafka.Opts()), kgo.SeedBrokers(seed))...)
+	kafka, err := kgo.NewClient(append(slices.Clone(cl.Kafka.Opts()), kgo.SeedBrokers(seed))...)
 	if err != nil {
 		return nil, err
 	}
@@ -95,11 +95,11 @@ func (cl *Client) surveyThrough(ctx context.Context, seed string) (*survey, erro
 	return s, nil
 }
 
-func (s *survey) close() { s.client.kafka.Close() }
+func (s *survey) close() { s.client.Kafka.Close() }
 
 func (s *survey) readMetadata(ctx context.Context) (err error) {
 	start := time.Now()
-	s.meta, err = s.client.kadm.Metadata(ctx) // a new client asks its seed
+	s.meta, err = s.client.Kadm.Metadata(ctx) // a new client asks its seed
 	if err != nil {
 		return Translate(err)
 	}
@@ -145,7 +145,7 @@ func (s *survey) probe(ctx context.Context) {
 func (s *survey) probeBroker(ctx context.Context, b *surveyedBroker) {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
-	broker := s.client.kafka.Broker(int(b.ID))
+	broker := s.client.Kafka.Broker(int(b.ID))
 	req := kmsg.NewPtrApiVersionsRequest()
 	req.ClientSoftwareName = "moldau"
 	req.ClientSoftwareVersion = "0"

@@ -63,11 +63,11 @@ func (cl *Client) TierStatuses(ctx context.Context, topic string) ([]TierStatus,
 	led, _ := partitionsWithLeader(details)
 	partitions := map[string][]int32{}
 	led.Each(func(topic string, partition int32) { partitions[topic] = append(partitions[topic], partition) })
-	// optionalOffsets omits the offsets that the leaders do not report in time.
-	starts := cl.optionalOffsets(ctx, partitions, TimestampEarliest)
-	localStarts := cl.optionalOffsets(ctx, partitions, timestampEarliestLocal)
-	ends := cl.optionalOffsets(ctx, partitions, TimestampLatest)
-	sizes := cl.logSizes(ctx, details.Sorted()...)
+	// OptionalOffsets omits the offsets that the leaders do not report in time.
+	starts := cl.OptionalOffsets(ctx, partitions, TimestampEarliest)
+	localStarts := cl.OptionalOffsets(ctx, partitions, timestampEarliestLocal)
+	ends := cl.OptionalOffsets(ctx, partitions, TimestampLatest)
+	sizes := cl.LogSizes(ctx, details.Sorted()...)
 
 	statuses := make([]TierStatus, len(logs))
 	for i, l := range logs {
@@ -105,7 +105,7 @@ type RemoteStorage struct {
 
 // DescribeRemoteStorage returns the remote storage that one of the brokers is configured with.
 func (cl *Client) DescribeRemoteStorage(ctx context.Context) (RemoteStorage, error) {
-	brokers, err := cl.kadm.ListBrokers(ctx)
+	brokers, err := cl.Kadm.ListBrokers(ctx)
 	if err != nil {
 		return RemoteStorage{}, Translate(err)
 	}
@@ -137,7 +137,7 @@ func (cl *Client) DescribeRemoteStorage(ctx context.Context) (RemoteStorage, err
 // transactions of this cluster's producers alone.
 func (cl *Client) FinishAttach(ctx context.Context, topic string, timeout time.Duration) ([]OpenTxn, error) {
 	var open []OpenTxn
-	err := retryFor(ctx, timeout, func() (err error) {
+	err := RetryFor(ctx, timeout, func() (err error) {
 		open, err = cl.findAttachedTxns(ctx, topic)
 		return err
 	})

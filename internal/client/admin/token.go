@@ -43,7 +43,7 @@ func (cl *Client) CreateToken(ctx context.Context, spec TokenSpec) (Token, error
 	if spec.Owner != "" {
 		req.Owner = &kadm.Principal{Name: spec.Owner}
 	}
-	created, err := cl.kadm.CreateDelegationToken(ctx, req)
+	created, err := cl.Kadm.CreateDelegationToken(ctx, req)
 	if err != nil {
 		return Token{}, tokenError(err)
 	}
@@ -64,13 +64,13 @@ func (cl *Client) checkSecretKeys(ctx context.Context, t kadm.DelegationToken) e
 	}
 	ctx, cancel := context.WithTimeout(ctx, PropagationTimeout)
 	defer cancel()
-	brokers, _ := cl.kadm.ListBrokers(ctx) // the token exists even if this fails
+	brokers, _ := cl.Kadm.ListBrokers(ctx) // the token exists even if this fails
 	for _, id := range brokers.NodeIDs() {
 		req := kmsg.NewPtrDescribeDelegationTokenRequest() // kadm cannot choose the broker
 		req.Owners = []kmsg.DescribeDelegationTokenRequestOwner{
 			{PrincipalType: t.Owner.Type, PrincipalName: t.Owner.Name},
 		}
-		resp, err := req.RequestWith(ctx, cl.kafka.Broker(int(id)))
+		resp, err := req.RequestWith(ctx, cl.Kafka.Broker(int(id)))
 		if err != nil {
 			continue
 		}
@@ -88,7 +88,7 @@ func (cl *Client) checkSecretKeys(ctx context.Context, t kadm.DelegationToken) e
 // ListTokens returns the tokens that the caller may see, oldest first. With user names, it returns only
 // the tokens of which one of those is the owner, the requester or a renewer.
 func (cl *Client) ListTokens(ctx context.Context, users ...string) ([]Token, error) {
-	described, err := cl.kadm.DescribeDelegationTokens(ctx, userPrincipals(users)...)
+	described, err := cl.Kadm.DescribeDelegationTokens(ctx, userPrincipals(users)...)
 	if err != nil {
 		return nil, tokenError(err)
 	}
@@ -160,7 +160,7 @@ func (cl *Client) RenewToken(ctx context.Context, t Token, period time.Duration)
 	if err != nil {
 		return time.Time{}, err
 	}
-	expiry, err := cl.kadm.RenewDelegationToken(ctx, mac, tokenPeriod(period))
+	expiry, err := cl.Kadm.RenewDelegationToken(ctx, mac, tokenPeriod(period))
 	if err != nil {
 		return time.Time{}, tokenError(err)
 	}
@@ -179,7 +179,7 @@ func (cl *Client) RevokeToken(ctx context.Context, t Token) error {
 	if len(mac) == 0 {
 		mac = []byte(t.ID)
 	}
-	if _, err := cl.kadm.ExpireDelegationToken(ctx, mac, -time.Millisecond); err != nil { // a negative period deletes
+	if _, err := cl.Kadm.ExpireDelegationToken(ctx, mac, -time.Millisecond); err != nil { // a negative period deletes
 		return tokenError(err)
 	}
 	cl.AwaitPropagation(ctx)

@@ -34,7 +34,8 @@ type Replication struct {
 	Max int `json:"maxReplicationFactor,omitempty"` // 0 if all partitions have Min replicas
 }
 
-func replicationOf(d kadm.TopicDetail) (r Replication) {
+// ReplicationOf returns the range of the numbers of replicas among the partitions of a topic.
+func ReplicationOf(d kadm.TopicDetail) (r Replication) {
 	r.Min = d.Partitions.NumReplicas() // of any partition
 	for _, p := range d.Partitions {
 		r.Min = min(r.Min, len(p.Replicas))
@@ -126,7 +127,7 @@ func newTopicDescription(d kadm.TopicDetail, usage Activity) TopicDescription {
 		Name:        d.Topic,
 		ID:          ident.TopicID(d.ID).String(),
 		Internal:    d.IsInternal,
-		Replication: replicationOf(d),
+		Replication: ReplicationOf(d),
 	}
 	for _, p := range d.Partitions.Sorted() {
 		described := PartitionDescription{
@@ -144,10 +145,10 @@ func newTopicDescription(d kadm.TopicDetail, usage Activity) TopicDescription {
 	return t
 }
 
-// logSizes returns the size in bytes of each partition's log on its leader. It omits partitions
+// LogSizes returns the size in bytes of each partition's log on its leader. It omits partitions
 // whose size is unavailable instead of failing, because sizes are optional and DescribeLogDirs
 // requires a separate permission.
-func (cl *Client) logSizes(ctx context.Context, details ...kadm.TopicDetail) Offsets {
+func (cl *Client) LogSizes(ctx context.Context, details ...kadm.TopicDetail) Offsets {
 	ctx, cancel := context.WithTimeout(ctx, UsageTimeout)
 	defer cancel()
 	topics := kadm.TopicDetails{}
@@ -182,10 +183,10 @@ func (cl *Client) TopicDetails(ctx context.Context, names ...string) (kadm.Topic
 // topicMetadata returns the named topics, or all if names is empty. A topic that does not exist has
 // its own error. If the user may not describe a topic, the returned error names it.
 func (cl *Client) topicMetadata(ctx context.Context, names ...string) (kadm.TopicDetails, error) {
-	details, err := cl.kadm.ListTopicsWithInternal(ctx, names...)
+	details, err := cl.Kadm.ListTopicsWithInternal(ctx, names...)
 	if errors.Is(err, kerr.TopicAuthorizationFailed) { // kadm does not say for which topic
 		for _, name := range names {
-			if _, err := cl.kadm.ListTopicsWithInternal(ctx, name); errors.Is(err, kerr.TopicAuthorizationFailed) {
+			if _, err := cl.Kadm.ListTopicsWithInternal(ctx, name); errors.Is(err, kerr.TopicAuthorizationFailed) {
 				return nil, TranslateFor(err, name)
 			}
 		}
@@ -285,7 +286,7 @@ func SummarizeTopic(d kadm.TopicDetail, replicas ReplicaHealth) TopicSummary {
 		Name:        d.Topic,
 		ID:          ident.TopicID(d.ID).String(),
 		Partitions:  len(d.Partitions),
-		Replication: replicationOf(d),
+		Replication: ReplicationOf(d),
 		Internal:    d.IsInternal,
 	}
 	// The reassignments are not read, so a partition counts as under-replicated while one is still

@@ -52,9 +52,9 @@ func (cl *Client) CreateTopics(ctx context.Context, names []string, o CreateTopi
 	if err := CheckTopicNames(names); err != nil {
 		return nil, err
 	}
-	create := cl.kadm.CreateTopics
+	create := cl.Kadm.CreateTopics
 	if o.DryRun {
-		create = cl.kadm.ValidateCreateTopics
+		create = cl.Kadm.ValidateCreateTopics
 	}
 	responses, err := create(ctx, o.Partitions, o.Replication, o.Configs, names...)
 	if err != nil {
@@ -139,7 +139,7 @@ func (cl *Client) AddPartitions(ctx context.Context, topics []string, total int)
 		return &Error{Message: fmt.Sprintf("cannot add partitions to %s: "+
 			"its coordinators would look for the state of groups or transactions in the wrong ones", topics[i])}
 	}
-	responses, err := cl.kadm.UpdatePartitions(ctx, total, topics...)
+	responses, err := cl.Kadm.UpdatePartitions(ctx, total, topics...)
 	if err != nil {
 		return TranslateFor(err, topics[0])
 	}

@@ -36,7 +36,7 @@ func (o DeleteTopicOptions) Check(names []string) error {
 // and the joined errors of the others. The result is nil if the whole request has failed.
 func (cl *Client) DeleteTopics(ctx context.Context, names []string, o DeleteTopicOptions) ([]string, error) {
 	return cl.deleteTopics(ctx, names, o, func() (kadm.DeleteTopicResponses, error) {
-		return cl.kadm.DeleteTopics(ctx, names...)
+		return cl.Kadm.DeleteTopics(ctx, names...)
 	})
 }
 
@@ -95,7 +95,7 @@ func (cl *Client) requestDeletionByID(
 		req.TopicNames = append(req.TopicNames, t.Topic) // for the versions without topic IDs
 		req.Topics = append(req.Topics, kmsg.DeleteTopicsRequestTopic{TopicID: t.ID})
 	}
-	resp, err := req.RequestWith(ctx, cl.kafka)
+	resp, err := req.RequestWith(ctx, cl.Kafka)
 	if err != nil {
 		return nil, err
 	}

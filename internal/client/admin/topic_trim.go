@@ -89,7 +89,7 @@ func (cl *Client) DeleteRecords(ctx context.Context, plan []TrimmedPartition) ([
 	for _, t := range plan {
 		starts.AddOffset(t.Topic, t.Partition, t.NewStart, -1 /* leaderEpoch */)
 	}
-	responses, err := cl.kadm.DeleteRecords(ctx, starts)
+	responses, err := cl.Kadm.DeleteRecords(ctx, starts)
 	errs := []error{Translate(err)}
 	var trimmed []TrimmedPartition
 	for _, t := range plan {

@@ -19,7 +19,7 @@ type Traffic struct {
 
 // ReadTraffic returns the counters of a broker. It needs DESCRIBE on the cluster.
 func (cl *Client) ReadTraffic(ctx context.Context, broker int32, req wire.TrafficRequest) (Traffic, error) {
-	traffic, err := callBroker(ctx, cl, broker, adminop.DescribeTraffic, req)
+	traffic, err := CallBroker(ctx, cl, broker, adminop.DescribeTraffic, req)
 	if err != nil {
 		return Traffic{}, err
 	}

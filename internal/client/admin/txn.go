@@ -35,7 +35,7 @@ func (cl *Client) DescribeTxns(ctx context.Context, ids []string) ([]TxnDescript
 	if len(ids) == 0 {
 		return nil, nil // kadm treats an empty list as all IDs
 	}
-	described, err := cl.kadm.DescribeTransactions(ctx, ids...)
+	described, err := cl.Kadm.DescribeTransactions(ctx, ids...)
 	if err != nil {
 		return nil, Translate(err)
 	}
@@ -111,14 +111,14 @@ func (cl *Client) fenceProducer(ctx context.Context, d TxnDescription) error {
 	req.TransactionalID = &d.ID
 	req.TransactionTimeoutMillis = int32(math.Round(d.TimeoutSeconds * 1000))
 	for {
-		resp, err := req.RequestWith(ctx, cl.kafka)
+		resp, err := req.RequestWith(ctx, cl.Kafka)
 		if err == nil {
 			err = kerr.ErrorForCode(resp.ErrorCode)
 		}
 		if !errors.Is(err, kerr.ConcurrentTransactions) { // returned while the markers are being written
 			return err
 		}
-		if env.Sleep(ctx, env.RealClock{}, retryBackoff) != nil {
+		if env.Sleep(ctx, env.RealClock{}, RetryBackoff) != nil {
 			return err
 		}
 	}

@@ -30,7 +30,7 @@ type OpenTxn struct {
 // listOpenTxns returns the transactions that are open in the given topics or partitions, according
 // to DescribeProducers.
 func (cl *Client) listOpenTxns(ctx context.Context, topics kadm.TopicsSet) ([]OpenTxn, error) {
-	described, err := cl.kadm.DescribeProducers(ctx, topics)
+	described, err := cl.Kadm.DescribeProducers(ctx, topics)
 	if err != nil {
 		return nil, Translate(err)
 	}
@@ -172,7 +172,7 @@ func (cl *Client) AbortInPartition(
 			return OpenTxn{}, err
 		}
 	}
-	responses, err := cl.kadm.WriteTxnMarkers(ctx, kadm.TxnMarkers{
+	responses, err := cl.Kadm.WriteTxnMarkers(ctx, kadm.TxnMarkers{
 		ProducerID:       o.Producer,
 		ProducerEpoch:    o.Epoch,
 		CoordinatorEpoch: max(o.CoordinatorEpoch, 0), // it is -1 before the producer's first marker
@@ -252,7 +252,7 @@ func (cl *Client) checkAllTxnsVisible(ctx context.Context) error {
 			ids = append(ids, a.Name)
 		}
 	}
-	for _, found := range cl.kadm.FindTxnCoordinators(ctx, ids...).Sorted() {
+	for _, found := range cl.Kadm.FindTxnCoordinators(ctx, ids...).Sorted() {
 		if errors.Is(found.Err, kerr.TransactionalIDAuthorizationFailed) {
 			return fmt.Errorf("you may not describe the transactional ID %q", found.Name)
 		} else if found.Err != nil {

@@ -135,7 +135,7 @@ func (cl *Client) describeLogDirs(ctx context.Context, brokers []int32, partitio
 	for i, id := range brokers {
 		wg.Go(func() {
 			var err error
-			if described[i], err = cl.kadm.DescribeBrokerLogDirs(ctx, id, partitions); err != nil {
+			if described[i], err = cl.Kadm.DescribeBrokerLogDirs(ctx, id, partitions); err != nil {
 				errs[i] = fmt.Errorf("cannot describe the log directories of broker %d: %w", id, Translate(err))
 			}
 		})

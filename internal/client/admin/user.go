@@ -34,7 +34,7 @@ var ErrUnknownUser = errors.New("unknown user")
 
 // ListUsers returns the users with SCRAM credentials, sorted by name.
 func (cl *Client) ListUsers(ctx context.Context) ([]User, error) {
-	described, err := cl.kadm.DescribeUserSCRAMs(ctx)
+	described, err := cl.Kadm.DescribeUserSCRAMs(ctx)
 	if err != nil {
 		return nil, Translate(err)
 	}
@@ -50,7 +50,7 @@ func (cl *Client) ListUsers(ctx context.Context) ([]User, error) {
 
 // DescribeUser returns one user. The error wraps ErrUnknownUser if it does not exist.
 func (cl *Client) DescribeUser(ctx context.Context, name string) (User, error) {
-	described, err := cl.kadm.DescribeUserSCRAMs(ctx, name)
+	described, err := cl.Kadm.DescribeUserSCRAMs(ctx, name)
 	switch d := described[name]; {
 	case err != nil:
 		return User{}, Translate(err)
@@ -197,7 +197,7 @@ func (cl *Client) ReplaceCredentials(ctx context.Context, before User, after []C
 func (cl *Client) alterUser(
 	ctx context.Context, name string, deletions []kadm.DeleteSCRAM, upserts []kadm.UpsertSCRAM,
 ) error {
-	altered, err := cl.kadm.AlterUserSCRAMs(ctx, deletions, upserts)
+	altered, err := cl.Kadm.AlterUserSCRAMs(ctx, deletions, upserts)
 	if err != nil {
 		return Translate(err)
 	}

@@ -10,6 +10,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/client/schemas"
 	"github.com/moldau/moldau/internal/config"
 	"github.com/moldau/moldau/internal/kit/units"
@@ -101,11 +102,11 @@ func (d *decoder) declareTopic(t topic) {
 }
 
 // decodeQueue decodes a queue: a share group together with its topic and its dead-letter topic.
-func (d *decoder) decodeQueue(item field) queue {
+func (d *decoder) decodeQueue(item field) declaredQueue {
 	o := d.object(item, "name", "topic", "deadLetterTopic", "partitions", "replicationFactor", "configs",
 		"attempts", "backoff", "backoffMax", "lockDuration", "delay", "orderByKey")
-	q := queue{at: o.at, topic: d.decodeTopicProperties(o)}
-	q.spec = admin.QueueSpec{
+	q := declaredQueue{at: o.at, topic: d.decodeTopicProperties(o)}
+	q.spec = queue.Spec{
 		Name:            d.decodeName(o, "name", "queue"),
 		Topic:           d.text(o.get("topic")),
 		DeadLetterTopic: d.text(o.get("deadLetterTopic")),
@@ -129,7 +130,7 @@ func (d *decoder) decodeQueue(item field) queue {
 }
 
 // settings returns the configs that the queue declares for its group.
-func (q queue) settings() (settings []setting) {
+func (q declaredQueue) settings() (settings []setting) {
 	configs := q.spec.GroupConfigs()
 	for _, key := range slices.Sorted(maps.Keys(configs)) {
 		settings = append(settings, setting{at: q.at, key: key, value: configs[key]})

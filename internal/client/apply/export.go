@@ -13,7 +13,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/client/schemas"
+	"github.com/moldau/moldau/internal/client/streamsadmin"
 	"github.com/moldau/moldau/internal/config"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/kit/units"
@@ -110,7 +112,7 @@ func (e *exporter) exportTopics(ctx context.Context) (all []mapping, err error) 
 	for _, name := range sortedKeys(e.topics) {
 		switch {
 		case !e.scope.match(name), strings.HasPrefix(name, "__"): // out of scope, or internal
-		case admin.IsStreamsTopic(name):
+		case streamsadmin.IsStreamsTopic(name):
 			e.Notes = append(e.Notes, fmt.Sprintf("topic %s is omitted, because it is named like one that a "+
 				"streams application creates", name))
 		default:
@@ -145,11 +147,11 @@ func (e *exporter) exportTopics(ctx context.Context) (all []mapping, err error) 
 // readGroups returns the groups in scope that have configs, sorted by name. Each group's configs
 // are split into those that define a queue (Topics and Spec) and the rest (Other). A queue is a
 // share group with its topic and its dead-letter topic.
-func (e *exporter) readGroups(ctx context.Context) (groups []admin.QueueConfigs, err error) {
+func (e *exporter) readGroups(ctx context.Context) (groups []queue.Configs, err error) {
 	configs, err := e.cluster.readGroupConfigs(ctx)
 	for _, name := range sortedKeys(configs) {
 		if e.scope.match(name) {
-			groups = append(groups, admin.ParseQueueConfigs(name, configs[name]))
+			groups = append(groups, queue.ParseConfigs(name, configs[name]))
 		}
 	}
 	return groups, err
@@ -169,14 +171,14 @@ func (e *exporter) exportQueues(ctx context.Context) (all []mapping, err error) 
 	return all, err
 }
 
-func exportQueue(spec admin.QueueSpec) (m mapping) {
+func exportQueue(spec queue.Spec) (m mapping) {
 	m.add("name", spec.Name)
 	if spec.Topic != spec.Name {
 		m.add("topic", spec.Topic)
 	}
 	// A file cannot declare a queue without a dead-letter topic. If the config has been deleted,
 	// applying the document gives the queue the default one.
-	if spec.DeadLetterTopic != admin.DefaultDeadLetterTopic(spec.Name) {
+	if spec.DeadLetterTopic != queue.DefaultDeadLetterTopic(spec.Name) {
 		m.add("deadLetterTopic", spec.DeadLetterTopic)
 	}
 	if spec.Attempts != nil {

@@ -14,6 +14,7 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/client/schemas"
 	"github.com/moldau/moldau/internal/core/access"
 )
@@ -23,7 +24,7 @@ type Manifest struct {
 	clusterIDs     []declaredClusterID
 	clusterConfigs []setting
 	topics         []topic
-	queues         []queue
+	queues         []declaredQueue
 	groups         []group
 	users          []user
 	acls           []declaredACL
@@ -72,11 +73,11 @@ type topic struct {
 	ignoreExisting    bool // a topic that exists is left as it is
 }
 
-// queue is a share group together with its topic and its dead-letter topic.
-type queue struct {
+// declaredQueue is a share group together with its topic and its dead-letter topic.
+type declaredQueue struct {
 	at    position
-	spec  admin.QueueSpec // without the properties of the topic
-	topic topic           // its name is always set
+	spec  queue.Spec // without the properties of the topic
+	topic topic      // its name is always set
 }
 
 type group struct {

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/config"
 	"github.com/moldau/moldau/internal/kit/env"
 )
@@ -37,8 +38,8 @@ func (p *planner) planQueues(ctx context.Context) error {
 }
 
 // topicOwnersFirst orders queues so that a shared topic is created by the one that declares its properties.
-func topicOwnersFirst(queues []queue) []queue {
-	var owners, others []queue
+func topicOwnersFirst(queues []declaredQueue) []declaredQueue {
+	var owners, others []declaredQueue
 	for _, q := range queues {
 		if q.topic.hasProperties() {
 			owners = append(owners, q)
@@ -49,7 +50,7 @@ func topicOwnersFirst(queues []queue) []queue {
 	return append(owners, others...)
 }
 
-func (p *planner) planQueue(ctx context.Context, q queue, current describedConfigs) error {
+func (p *planner) planQueue(ctx context.Context, q declaredQueue, current describedConfigs) error {
 	if backoff, limit := q.spec.Backoff, q.spec.BackoffMax; backoff != nil && limit != nil && *limit < *backoff {
 		return errors.New("backoffMax must be at least backoff")
 	}
@@ -61,8 +62,8 @@ func (p *planner) planQueue(ctx context.Context, q queue, current describedConfi
 	var isComplete bool // all parts of the queue exist
 	var warning string
 	err := retryQueueOperation(ctx, func() (err error) {
-		// CheckQueue changes nothing.
-		isComplete, warning, err = p.cluster.admin().CheckQueue(ctx, spec)
+		// Check changes nothing.
+		isComplete, warning, err = queue.Check(ctx, p.cluster.admin(), spec)
 		return err
 	})
 	if err != nil || current.err != nil {
@@ -72,7 +73,7 @@ func (p *planner) planQueue(ctx context.Context, q queue, current describedConfi
 		p.noteAtf(q.at, "%s", warning)
 	}
 	// current.own has the configs that are set on the group itself.
-	consumed := admin.ParseQueueConfigs(spec.Name, current.own).Topics
+	consumed := queue.ParseConfigs(spec.Name, current.own).Topics
 	if len(consumed) > 0 && !slices.Contains(consumed, q.topic.name) {
 		return fmt.Errorf("it consumes the topic %s, not %s", strings.Join(consumed, ", "), q.topic.name)
 	}
@@ -109,7 +110,7 @@ func (p *planner) planQueue(ctx context.Context, q queue, current describedConfi
 
 // createQueue sets the configs first, so that no consumer of the new queue sees other limits. Only
 // the lock duration follows, because the brokers allow a long one only once the group is a queue.
-func (c Cluster) createQueue(ctx context.Context, spec admin.QueueSpec, update configUpdate) error {
+func (c Cluster) createQueue(ctx context.Context, spec queue.Spec, update configUpdate) error {
 	early := update
 	early.set = slices.DeleteFunc(slices.Clone(update.set), func(s setting) bool {
 		return s.key == config.LockDurationKey
@@ -118,8 +119,8 @@ func (c Cluster) createQueue(ctx context.Context, spec admin.QueueSpec, update c
 		return err
 	}
 	err := retryQueueOperation(ctx, func() error {
-		c.admin().AwaitPropagation(ctx) // CreateQueue must see the topics and configs so far
-		_, err := c.admin().CreateQueue(ctx, spec)
+		c.admin().AwaitPropagation(ctx) // queue.Create must see the topics and configs so far
+		_, err := queue.Create(ctx, c.admin(), spec)
 		return err
 	})
 	if err != nil || len(early.set) == len(update.set) {
@@ -129,22 +130,22 @@ func (c Cluster) createQueue(ctx context.Context, spec admin.QueueSpec, update c
 }
 
 // validateQueueConfigs has the brokers validate the update together with the two configs that
-// CreateQueue will set. They restrict the name of a dead-letter topic and require permissions for
+// queue.Create will set. They restrict the name of a dead-letter topic and require permissions for
 // it, and Apache Kafka does not know moldau.queue.topics.
-func (c Cluster) validateQueueConfigs(ctx context.Context, q queue, update configUpdate) error {
+func (c Cluster) validateQueueConfigs(ctx context.Context, q declaredQueue, update configUpdate) error {
 	update.set = append(slices.Clip(update.set),
 		setting{at: q.at, key: "errors.deadletterqueue.topic.name", value: q.deadLetterTopic()},
 		setting{at: q.at, key: "moldau.queue.topics", value: q.topic.name})
 	return c.updateConfigs(ctx, []configUpdate{update}, true /* validateOnly */)[0]
 }
 
-func (q queue) deadLetterTopic() string {
-	return cmp.Or(q.spec.DeadLetterTopic, admin.DefaultDeadLetterTopic(q.spec.Name))
+func (q declaredQueue) deadLetterTopic() string {
+	return cmp.Or(q.spec.DeadLetterTopic, queue.DefaultDeadLetterTopic(q.spec.Name))
 }
 
 // checkNewDeadLetterTopic returns an error if the plan creates the dead-letter topic before the queue,
 // and the queue could then not use it.
-func (p *planner) checkNewDeadLetterTopic(q queue) error {
+func (p *planner) checkNewDeadLetterTopic(q declaredQueue) error {
 	i := slices.IndexFunc(p.manifest.topics, func(t topic) bool { return t.name == q.deadLetterTopic() })
 	if i < 0 || p.topics[q.deadLetterTopic()] != nil {
 		return nil
@@ -163,8 +164,8 @@ func (p *planner) checkNewDeadLetterTopic(q queue) error {
 }
 
 // creationSpec returns the parts of the queue that cannot be updated.
-func (q queue) creationSpec() admin.QueueSpec {
-	return admin.QueueSpec{
+func (q declaredQueue) creationSpec() queue.Spec {
+	return queue.Spec{
 		Name:            q.spec.Name,
 		Topic:           q.topic.name,
 		DeadLetterTopic: q.spec.DeadLetterTopic,
@@ -172,7 +173,7 @@ func (q queue) creationSpec() admin.QueueSpec {
 	}
 }
 
-func withTopicProperties(spec admin.QueueSpec, t topic) admin.QueueSpec {
+func withTopicProperties(spec queue.Spec, t topic) queue.Spec {
 	spec.Partitions = t.partitions
 	spec.Replication = t.replicationFactor
 	spec.TopicConfigs = map[string]*string{}
@@ -230,7 +231,7 @@ func (p *planner) planGroups(ctx context.Context) error {
 			p.mistakes.add(g.at, admin.GroupError(g.name, current.err))
 			continue
 		}
-		if q := admin.ParseQueueConfigs(g.name, current.own); len(q.Topics) > 0 {
+		if q := queue.ParseConfigs(g.name, current.own); len(q.Topics) > 0 {
 			current = current.onlyKeysOf(g.configs) // the other configs make it a queue, and must not be deleted
 		}
 		c := &Change{Action: Update, Kind: "group", Name: g.name, at: g.at}

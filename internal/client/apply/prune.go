@@ -12,6 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/queue"
+	"github.com/moldau/moldau/internal/client/streamsadmin"
 	"github.com/moldau/moldau/internal/core/access"
 )
 
@@ -84,7 +86,7 @@ func (p *planner) planTopicDeletions(ctx context.Context) error {
 	for _, name := range p.undeclaredTopics() {
 		switch {
 		case !p.options.Scope.match(name), isInternalName(name):
-		case admin.IsStreamsTopic(name):
+		case streamsadmin.IsStreamsTopic(name):
 			p.notef("topic %s is kept, because it is named like one of a streams application", name)
 		case queueOf[name] != "":
 			p.notef("topic %s is kept, because it belongs to queue %s", name, queueOf[name])
@@ -105,10 +107,10 @@ func (p *planner) planQueueDeletions(ctx context.Context) error {
 		return fmt.Errorf("list the queues: %w", err)
 	}
 	for _, name := range sortedKeys(groups) {
-		isQueue := len(admin.ParseQueueConfigs(name, groups[name]).Topics) > 0
+		isQueue := len(queue.ParseConfigs(name, groups[name]).Topics) > 0
 		switch {
 		case !isQueue, !p.options.Scope.match(name):
-		case slices.ContainsFunc(p.manifest.queues, func(q queue) bool { return q.spec.Name == name }):
+		case slices.ContainsFunc(p.manifest.queues, func(q declaredQueue) bool { return q.spec.Name == name }):
 		case slices.ContainsFunc(p.manifest.groups, func(g group) bool { return g.name == name }):
 			p.notef("queue %s is kept, because its group is declared", name)
 		default:
@@ -121,8 +123,8 @@ func (p *planner) planQueueDeletions(ctx context.Context) error {
 func (p *planner) planQueueDeletion(name string) {
 	c := &Change{Action: Delete, Kind: "queue", Name: name, Details: []string{"its topics are kept"}, isPruned: true}
 	p.addChange(c, func(ctx context.Context, validateOnly bool) error {
-		_, err := p.cluster.admin().DeleteQueue(ctx, name, admin.DeleteQueueOptions{ValidateOnly: validateOnly})
-		if errors.Is(err, admin.ErrQueueHasRecords) {
+		_, err := queue.Delete(ctx, p.cluster.admin(), name, queue.DeleteOptions{ValidateOnly: validateOnly})
+		if errors.Is(err, queue.ErrHasRecords) {
 			hint := "to delete it anyway, run: moldau queue delete " + name + " --force"
 			return &admin.Error{Message: err.Error(), Hint: hint}
 		}
@@ -136,7 +138,7 @@ func (c Cluster) readQueueTopics(ctx context.Context) (map[string]string, error)
 	groups, err := c.readGroupConfigs(ctx)
 	queueOf := map[string]string{}
 	for _, name := range sortedKeys(groups) {
-		q := admin.ParseQueueConfigs(name, groups[name])
+		q := queue.ParseConfigs(name, groups[name])
 		for _, topic := range append(q.Topics, q.Spec.DeadLetterTopic) {
 			queueOf[topic] = name
 		}

@@ -11,15 +11,16 @@ import (
 	"github.com/d2lang/dagro"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/streamsadmin"
 )
 
 // listApplications returns the stream processing applications, with the lag of each one's group in
 // the latest of the session's periodic samples.
 func listApplications(s *session, r *http.Request) (any, error) {
-	apps, err := s.admin.ListApplications(r.Context())
+	apps, err := streamsadmin.List(r.Context(), s.admin)
 	latest := s.history.latest(r.Context())
 	type row struct {
-		admin.ApplicationSummary
+		streamsadmin.Summary
 		Lag *int64 `json:"lag"`
 	}
 	rows := make([]row, len(apps))
@@ -31,13 +32,14 @@ func listApplications(s *session, r *http.Request) (any, error) {
 }
 
 func describeApplication(s *session, r *http.Request) (any, error) {
-	app, err := s.admin.LoadApplication(r.Context(), r.FormValue("name"), time.Now())
+	app, err := streamsadmin.Load(r.Context(), s.admin, r.FormValue("name"), time.Now())
 	if err != nil {
 		return nil, err
 	}
-	lag, _ := s.admin.StreamsLag(r.Context(), app) // only the changelogs can fail, which the page does not show
+	// Only the changelogs can fail, which the page does not show.
+	lag, _ := streamsadmin.ReadLag(r.Context(), s.admin, app)
 	return map[string]any{
-		"application": s.admin.DescribeApplication(r.Context(), app), "lag": lag,
+		"application": streamsadmin.Describe(r.Context(), s.admin, app), "lag": lag,
 		"graph": valueOrError(layOutTopology(app.Topology, lag)), // carries the error, so the rest of the page works
 	}, nil
 }
@@ -77,7 +79,7 @@ const graphWidthMax = 1050
 
 // buildGraph returns the nodes and edges of a topology. Only running members publish one. Without it,
 // the graph shows the topics that the application has consumed.
-func buildGraph(t admin.Topology, lag admin.StreamsLag) (g graph) {
+func buildGraph(t streamsadmin.Topology, lag streamsadmin.Lag) (g graph) {
 	lags := map[string]*int64{}  // by topic
 	kinds := map[string]string{} // by topic, such as "repartition"
 	var consumed []string
@@ -160,7 +162,7 @@ func addLag(a, b *int64) *int64 {
 	return new(*a + *b)
 }
 
-func layOutTopology(t admin.Topology, lag admin.StreamsLag) (graph, error) {
+func layOutTopology(t streamsadmin.Topology, lag streamsadmin.Lag) (graph, error) {
 	g := buildGraph(t, lag)
 	if len(g.Nodes)+len(g.Edges) > graphSizeMax {
 		return graph{}, fmt.Errorf("the topology is too large to draw: it has %d nodes and %d edges",

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/streamsadmin"
 )
 
 // activity returns a cluster with one partition and one group. A negative end is unknown.
@@ -74,13 +75,13 @@ func TestCharts(t *testing.T) {
 }
 
 func TestTopologyLayout(t *testing.T) {
-	topology := admin.Topology{Subtopologies: []admin.Subtopology{
+	topology := streamsadmin.Topology{Subtopologies: []streamsadmin.Subtopology{
 		{ID: 0, Reads: []string{"in", "loop"}, Writes: []string{"loop", "mid"}},
-		{ID: 1, Reads: []string{"mid"}, Stores: []admin.StoreInfo{{Store: "s"}}},
+		{ID: 1, Reads: []string{"mid"}, Stores: []streamsadmin.StoreInfo{{Store: "s"}}},
 	}}
-	var lag admin.StreamsLag
+	var lag streamsadmin.Lag
 	for _, topic := range []string{"in", "in", "loop"} {
-		lag.Partitions = append(lag.Partitions, admin.SourcePartition{
+		lag.Partitions = append(lag.Partitions, streamsadmin.SourcePartition{
 			Kind:           "input",
 			GroupPartition: admin.GroupPartition{Topic: topic, Lag: new(int64(5))},
 		})
@@ -101,14 +102,14 @@ func TestTopologyLayout(t *testing.T) {
 
 func TestLongTopologyFits(t *testing.T) {
 	const first, second = "best-sellers-count-repartition", "best-sellers-top-repartition"
-	topology := admin.Topology{Subtopologies: []admin.Subtopology{
+	topology := streamsadmin.Topology{Subtopologies: []streamsadmin.Subtopology{
 		{ID: 0, Reads: []string{"in"}, Writes: []string{first}},
 		{ID: 1, Reads: []string{first}, Writes: []string{second}},
 		{ID: 2, Reads: []string{second}, Writes: []string{"out"}},
 	}}
-	g, err := layOutTopology(topology, admin.StreamsLag{
+	g, err := layOutTopology(topology, streamsadmin.Lag{
 		Name:       "best-sellers",
-		Partitions: []admin.SourcePartition{{Kind: "repartition", GroupPartition: admin.GroupPartition{Topic: first}}},
+		Partitions: []streamsadmin.SourcePartition{{Kind: "repartition", GroupPartition: admin.GroupPartition{Topic: first}}},
 	})
 	must(t, err)
 	if g.Width > graphWidthMax || g.Nodes[2].Label != "count" {

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
@@ -53,7 +53,7 @@ func (c *Console) listActions(name string) map[string]action {
 		return permissionOn(access.Topic, topicOfSubject(name), op)
 	}
 	// A redrive of dead letters commits its position as the offsets of a second group.
-	readRedriveGroup := permissionOn(access.Group, admin.RedriveGroup(name), access.Read)
+	readRedriveGroup := permissionOn(access.Group, queue.RedriveGroup(name), access.Read)
 	actions := map[string]action{
 		"describeCluster":        viewing(onCluster(access.Describe)),
 		"describeClusterConfigs": viewing(onCluster(access.DescribeConfigs)),

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/queue"
 )
 
 // The time for which a page reads a dead-letter topic to count a queue's dead letters. Beyond that,
@@ -24,7 +25,7 @@ func (c *Console) listQueues(s *session, r *http.Request) (any, error) {
 		return nil, err
 	}
 	defer release()
-	return listResult(s.admin.ListQueues(r.Context(), time.Now(), listCountBudget))
+	return listResult(queue.List(r.Context(), s.admin, time.Now(), listCountBudget))
 }
 
 func (c *Console) describeQueue(s *session, r *http.Request) (any, error) {
@@ -33,13 +34,13 @@ func (c *Console) describeQueue(s *session, r *http.Request) (any, error) {
 		return nil, err
 	}
 	defer release()
-	return s.admin.DescribeQueue(r.Context(), r.FormValue("name"), time.Now(), describeCountBudget)
+	return queue.Describe(r.Context(), s.admin, r.FormValue("name"), time.Now(), describeCountBudget)
 }
 
 // restrictToDeadLetters limits a scan of a dead-letter topic to the dead letters of a queue that no
 // redrive has passed yet.
-func restrictToDeadLetters(ctx context.Context, cl *admin.Client, queue string, scan *admin.Scan[record]) error {
-	current, err := cl.FindDeadLetters(ctx, admin.Queue{Name: queue, DeadLetterTopic: scan.Topic})
+func restrictToDeadLetters(ctx context.Context, cl *admin.Client, name string, scan *admin.Scan[record]) error {
+	current, err := queue.FindDeadLetters(ctx, cl, queue.Queue{Name: name, DeadLetterTopic: scan.Topic})
 	if err != nil {
 		return err
 	}
@@ -49,7 +50,7 @@ func restrictToDeadLetters(ctx context.Context, cl *admin.Client, queue string, 
 	}
 	match := scan.Match
 	scan.Match = func(r admin.Record) (record, bool) {
-		origin, isOwn := admin.DeadLetterOrigin(r, queue)
+		origin, isOwn := queue.DeadLetterOrigin(r, name)
 		// A very large record is read without some or all of its headers, so it may be a dead
 		// letter of the queue although the headers do not say so.
 		if !isOwn && r.IsComplete() {
@@ -57,7 +58,7 @@ func restrictToDeadLetters(ctx context.Context, cl *admin.Client, queue string, 
 		}
 		out, ok := match(r)
 		if isOwn {
-			out.Origin = admin.NewLetterOrigin(origin)
+			out.Origin = queue.NewLetterOrigin(origin)
 		}
 		return out, ok
 	}
@@ -76,7 +77,7 @@ type redriveQuery struct {
 
 // redriveOutcome has the progress of a redrive also if it has failed.
 type redriveOutcome struct {
-	admin.RedriveResult
+	queue.RedriveResult
 	Error *problem `json:"error,omitempty"`
 }
 
@@ -100,7 +101,7 @@ func (c *Console) redrive(ctx context.Context, s *session, q redriveQuery) (any,
 		return nil, err
 	}
 	defer release()
-	result, err := s.admin.Redrive(ctx, q.Name, admin.RedriveOptions{
+	result, err := queue.Redrive(ctx, s.admin, q.Name, queue.RedriveOptions{
 		Rate:          q.Rate,
 		BatchSize:     redriveBatch,
 		Max:           q.Max,

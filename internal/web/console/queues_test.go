@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
@@ -23,7 +24,7 @@ func TestQueuesFollowACLs(t *testing.T) {
 	root, err := kgo.NewClient(kgo.SeedBrokers(address))
 	must(t, err)
 	defer root.Close()
-	_, err = admin.NewClient(root).CreateQueue(t.Context(), admin.QueueSpec{Name: "jobs"})
+	_, err = queue.Create(t.Context(), admin.NewClient(root), queue.Spec{Name: "jobs"})
 	must(t, err)
 	must(t, root.ProduceSync(t.Context(), &kgo.Record{Topic: "jobs", Value: []byte("secret")}).FirstErr())
 	consumer, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ShareGroup("jobs"), kgo.ConsumeTopics("jobs"),
@@ -53,10 +54,10 @@ func TestQueuesFollowACLs(t *testing.T) {
 	allow(kadm.NewACLs().Groups("jobs"), kadm.OpDescribe, kadm.OpDescribeConfigs)
 	allow(kadm.NewACLs().Topics("jobs", "dlq.jobs"), kadm.OpDescribe)
 	poll.Until(t, "the record is dead", func() bool {
-		var q admin.QueueDescription
+		var q queue.Description
 		text, _ := b.expect(200, "GET /api/queue?name=jobs", "", "Cookie", cookie)
 		must(t, json.Unmarshal([]byte(text), &q))
-		return q.Unfinished() == 0 && *q.Dead == admin.DeadLetterCount{Records: 1, IsUpperBound: true}
+		return q.Unfinished() == 0 && *q.Dead == queue.DeadLetterCount{Records: 1, IsUpperBound: true}
 	})
 	expect(403, "POST /api/topic/records", read, "")
 	expect(403, "POST /api/queue/redrive", redrive, "")

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/queue"
 )
 
 const (
@@ -66,7 +67,7 @@ type record struct {
 	Columns   []string `json:"columns,omitempty"`
 	Line      string   `json:"line,omitempty"` // the JSON form of the record, unless it is truncated
 
-	Origin *admin.LetterOrigin `json:"origin,omitempty"` // only with recordQuery.Queue
+	Origin *queue.LetterOrigin `json:"origin,omitempty"` // only with recordQuery.Queue
 }
 
 type header struct {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/streamsadmin"
 	"github.com/moldau/moldau/internal/config"
 )
 
@@ -39,7 +40,7 @@ func listTopics(s *session, r *http.Request) (any, error) {
 	// The brokers report their faulty replicas, which the metadata does not show.
 	replicas := s.admin.ReadReplicaHealth(r.Context(), details)
 	lags := largestLags(latest.Activity)
-	ofApplications := s.admin.FindApplicationTopics(r.Context(), details.Names())
+	ofApplications := streamsadmin.FindTopics(r.Context(), s.admin, details.Names())
 	rows := make([]topicRow, 0, len(details))
 	for _, d := range details.Sorted() {
 		row := topicRow{TopicSummary: admin.SummarizeTopic(d, replicas), TopicUsage: latest.Usage(d)}

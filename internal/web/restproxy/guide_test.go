@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/queue"
 )
 
 // TestExamplesOfTheGuide sends the requests of the guide's curl commands in their order.
@@ -17,7 +18,7 @@ func TestExamplesOfTheGuide(t *testing.T) {
 	kafka, err := kgo.NewClient(kgo.SeedBrokers(info.Bootstrap))
 	must(t, err)
 	defer kafka.Close()
-	_, err = admin.NewClient(kafka).CreateQueue(t.Context(), admin.QueueSpec{Name: "jobs", Partitions: 1})
+	_, err = queue.Create(t.Context(), admin.NewClient(kafka), queue.Spec{Name: "jobs", Partitions: 1})
 	must(t, err)
 	var guide []byte
 	for _, name := range []string{"produce", "schemas", "consume", "queues"} {

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/security/saslclient"
 	"github.com/moldau/moldau/internal/security/tlsconfig"
@@ -200,9 +201,9 @@ func (c *testCluster) produce(topic string, partition int32, values ...string) {
 	must(c.t, c.kafka.ProduceSync(c.t.Context(), records...).FirstErr())
 }
 
-func (c *testCluster) createQueue(spec admin.QueueSpec) {
+func (c *testCluster) createQueue(spec queue.Spec) {
 	c.t.Helper()
-	_, err := admin.NewClient(c.kafka).CreateQueue(c.t.Context(), spec)
+	_, err := queue.Create(c.t.Context(), admin.NewClient(c.kafka), spec)
 	must(c.t, err)
 }
 

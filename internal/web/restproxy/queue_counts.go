@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/core/access"
 )
 
@@ -42,9 +43,9 @@ func (rq *request) countQueue() error {
 			return err
 		}
 	}
-	queue := rq.client.queue.Queue
-	queue.Topics = topics
-	d := rq.client.admin.CountQueue(ctx, queue, time.Now())
+	counted := rq.client.queue.Queue
+	counted.Topics = topics
+	d := queue.Count(ctx, rq.client.admin, counted, time.Now())
 	if d.IsPartial {
 		return errorf(codeUnavailable, "%s", d.Problems[0])
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/security/tlsconfig"
 	"github.com/moldau/moldau/internal/testkit/poll"
 )
@@ -52,7 +53,7 @@ func acknowledgements(action string, deliveries ...testDelivery) string {
 
 func TestLocksOutliveTheNodeThatReceived(t *testing.T) {
 	c := startCluster(t, 1)
-	c.createQueue(admin.QueueSpec{Name: "q", Partitions: 1, Backoff: new(time.Millisecond)})
+	c.createQueue(queue.Spec{Name: "q", Partitions: 1, Backoff: new(time.Millisecond)})
 	c.produce("q", 0, "a", "b")
 	other := startProxy(t, c.brokers.Addrs()[0])
 	first := other.expectDelivery("a", 1)
@@ -74,7 +75,7 @@ func TestLocksOutliveTheNodeThatReceived(t *testing.T) {
 
 func TestAFinishedRecordHasNoLock(t *testing.T) {
 	c := startCluster(t, 1)
-	c.createQueue(admin.QueueSpec{Name: "q", Partitions: 1, Backoff: new(time.Millisecond)})
+	c.createQueue(queue.Spec{Name: "q", Partitions: 1, Backoff: new(time.Millisecond)})
 	c.produce("q", 0, "a", "b")
 	stale := c.expectDelivery("a", 1)
 	c.expectDelivery("b", 1)
@@ -87,7 +88,7 @@ func TestAFinishedRecordHasNoLock(t *testing.T) {
 
 func TestLackOfMemorySpendsNoDelivery(t *testing.T) {
 	c := startCluster(t, 1)
-	c.createQueue(admin.QueueSpec{Name: "q", Partitions: 1})
+	c.createQueue(queue.Spec{Name: "q", Partitions: 1})
 	value := strings.Repeat("x", 2*receiveBytes)
 	c.produce("q", 0, value)
 	other := &request{proxy: c.proxy, login: login{user: tlsconfig.Anonymous}}
@@ -99,7 +100,7 @@ func TestLackOfMemorySpendsNoDelivery(t *testing.T) {
 
 func TestOneEndedLockDoesNotFailTheOthers(t *testing.T) {
 	c := startCluster(t, 1)
-	c.createQueue(admin.QueueSpec{Name: "q", Partitions: 1})
+	c.createQueue(queue.Spec{Name: "q", Partitions: 1})
 	large := strings.Repeat("x", pageBytesMax)
 	c.produce("q", 0, large, large, "c", "d")
 	got := c.receive("max_records=3")
@@ -112,7 +113,7 @@ func TestOneEndedLockDoesNotFailTheOthers(t *testing.T) {
 
 func TestAbandonedReceiveSpendsNoDelivery(t *testing.T) {
 	c := startCluster(t, 1)
-	c.createQueue(admin.QueueSpec{Name: "q", Partitions: 1})
+	c.createQueue(queue.Spec{Name: "q", Partitions: 1})
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
 	if resp, err := c.open(ctx, "POST /queues/q/receive?wait_ms=50000", nil); err == nil {
@@ -126,7 +127,7 @@ func TestAbandonedReceiveSpendsNoDelivery(t *testing.T) {
 
 func TestReceiveFindsAddedPartitions(t *testing.T) {
 	c := startCluster(t, 1)
-	c.createQueue(admin.QueueSpec{Name: "q", Partitions: 1})
+	c.createQueue(queue.Spec{Name: "q", Partitions: 1})
 	_, err := c.kadm.UpdatePartitions(t.Context(), 2, "q")
 	must(t, err)
 	c.as(v2Text).expect(200, "POST /topics/q/partitions/1", `{"records":[{"value":"a"}]}`)
@@ -135,8 +136,8 @@ func TestReceiveFindsAddedPartitions(t *testing.T) {
 
 func TestReceiveLeavesUndeclaredTopicsAlone(t *testing.T) {
 	c := startCluster(t, 1)
-	c.createQueue(admin.QueueSpec{Name: "q", Partitions: 1})
-	c.createQueue(admin.QueueSpec{Name: "other", Partitions: 1})
+	c.createQueue(queue.Spec{Name: "q", Partitions: 1})
+	c.createQueue(queue.Spec{Name: "other", Partitions: 1})
 	request := kmsg.NewPtrAlterShareGroupOffsetsRequest()
 	request.GroupID = "q"
 	request.Topics = []kmsg.AlterShareGroupOffsetsRequestTopic{{
@@ -173,7 +174,7 @@ func TestReceiveLeavesUndeclaredTopicsAlone(t *testing.T) {
 }
 
 func checkWorkersOnAllNodesGetEachRecordOnce(t *testing.T, c *testCluster) {
-	c.createQueue(admin.QueueSpec{Name: "q", Partitions: 3, LockDuration: new(time.Minute)})
+	c.createQueue(queue.Spec{Name: "q", Partitions: 3, LockDuration: new(time.Minute)})
 	const total = 90
 	for i := range total {
 		c.produce("q", int32(i%3), fmt.Sprint("v", i))
@@ -211,7 +212,7 @@ func checkWorkersOnAllNodesGetEachRecordOnce(t *testing.T, c *testCluster) {
 
 func TestReceivesCountAsShareSessions(t *testing.T) {
 	c := startCluster(t, 1, "group.share.max.share.sessions=1", "group.share.max.size=1")
-	c.createQueue(admin.QueueSpec{Name: "q", Partitions: 1})
+	c.createQueue(queue.Spec{Name: "q", Partitions: 1})
 	c.produce("q", 0, "a", "b")
 	for _, value := range []string{`"value":"a"`, `"value":"b"`} { // a finished receive has no session
 		c.expect(200, "POST /queues/q/receive", "", value)
@@ -228,7 +229,7 @@ func TestReceivesCountAsShareSessions(t *testing.T) {
 
 func TestRequestsChooseLocksAndDelays(t *testing.T) {
 	c := startCluster(t, 1)
-	c.createQueue(admin.QueueSpec{Name: "q", Partitions: 1, Backoff: new(time.Millisecond)})
+	c.createQueue(queue.Spec{Name: "q", Partitions: 1, Backoff: new(time.Millisecond)})
 	c.produce("q", 0, "a", "b")
 	c.expect(200, "POST /queues/q/receive", "", `"lock_ms":30000`)
 	expired := c.receive("lock_ms=1000")
@@ -244,7 +245,7 @@ func TestRequestsChooseLocksAndDelays(t *testing.T) {
 	c.produce("q", 0, "c")
 	c.expect(200, "POST /topics/q", `{"records":[{"value":1,"headers":[{"key":"moldau.delay.ms","value":"600000"}]}]}`)
 	c.expect(200, "GET /queues/q", "", `"ready":1,"in_flight":1,"delayed":2,"paused":false,"demand":2`)
-	must(t, admin.NewClient(c.kafka).SetQueuePaused(t.Context(), "q", true))
+	must(t, queue.SetPaused(t.Context(), admin.NewClient(c.kafka), "q", true))
 	c.expect(200, "POST /queues/q/receive?wait_ms=0", "", `"records":[]`)
 	c.expect(200, "GET /queues/q", "", `"paused":true,"demand":1`)
 }
@@ -252,7 +253,7 @@ func TestRequestsChooseLocksAndDelays(t *testing.T) {
 func TestWaitingWorkersShareAClient(t *testing.T) {
 	const count = 300
 	c := startCluster(t, 1)
-	c.createQueue(admin.QueueSpec{Name: "q", Partitions: 1})
+	c.createQueue(queue.Spec{Name: "q", Partitions: 1})
 	var workers sync.WaitGroup
 	for range count {
 		workers.Go(func() { c.expect(200, "POST /queues/q/receive?wait_ms=60000", "", `"delivery_count":1,`) })
@@ -268,7 +269,7 @@ func TestWaitingWorkersShareAClient(t *testing.T) {
 
 func TestLockOutlastsARestart(t *testing.T) {
 	c := startCluster(t, 1)
-	c.createQueue(admin.QueueSpec{Name: "q", Partitions: 1})
+	c.createQueue(queue.Spec{Name: "q", Partitions: 1})
 	c.produce("q", 0, "a", "b")
 	a := c.expectDelivery("a", 1)
 	must(t, c.brokers.Stop(1))

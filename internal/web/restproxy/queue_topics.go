@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/queue"
 )
 
 // queueAgeMax is how long a client remembers a queue.
@@ -17,7 +18,7 @@ const queueAgeMax = 5 * time.Second
 
 // knownQueue is the queue that a client has used last.
 type knownQueue struct {
-	admin.Queue
+	queue.Queue
 	foundAt time.Time
 }
 
@@ -49,7 +50,7 @@ func (c *client) queueTopics(
 }
 
 // findQueue returns the name, the configs and the topics in use of a queue.
-func (c *client) findQueue(ctx context.Context, name string) (q admin.Queue, err error) {
+func (c *client) findQueue(ctx context.Context, name string) (q queue.Queue, err error) {
 	q.Name = name
 	if err := c.checkQueuesEnabled(ctx); err != nil {
 		return q, err
@@ -74,7 +75,7 @@ func (c *client) checkQueuesEnabled(ctx context.Context) error {
 			return nil
 		}
 	}
-	return admin.ErrQueuesDisabled
+	return queue.ErrDisabled
 }
 
 // topicsInUse returns the topics to which the members of a share group subscribe, or in which it has started.
@@ -85,7 +86,7 @@ func (c *client) topicsInUse(ctx context.Context, group string) (topics []string
 		return kerr.ErrorForCode(r.Groups[0].ErrorCode)
 	})
 	if errors.Is(err, kerr.UnsupportedVersion) {
-		return nil, admin.ErrQueuesDisabled
+		return nil, queue.ErrDisabled
 	}
 	if err != nil {
 		return nil, err

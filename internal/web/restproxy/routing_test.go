@@ -12,13 +12,13 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/security/tlsconfig"
 	"github.com/moldau/moldau/internal/testkit/cluster"
 )
 
 func checkUninvolvedBrokersAreNotAsked(t *testing.T, c *testCluster) {
-	c.createQueue(admin.QueueSpec{Name: "w", Partitions: 1})
+	c.createQueue(queue.Spec{Name: "w", Partitions: 1})
 	c.produce("w", 0, "a")
 	leader, err := c.brokers.Leader("w", 0)
 	must(t, err)

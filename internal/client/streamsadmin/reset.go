@@ -1,0 +1,184 @@
+package streamsadmin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/humanize"
+)
+
+// ResetOptions configures Reset, which makes a streams application process its input
+// again.
+type ResetOptions struct {
+	To     admin.Position // the new position in the input topics
+	Inputs []string       // if empty, all input topics with committed offsets
+	Keep   []string       // topics to keep although their names match the internal topics
+	Delete []string       // topics to delete although nothing proves that they are the application's
+	DryRun bool           // compute the result without changing anything
+	Force  bool           // remove the group's members instead of failing if it has any
+}
+
+// ResetResult lists what a reset changed, or would change in a dry run.
+type ResetResult struct {
+	Members []string             `json:"removedMembers,omitempty"`
+	Offsets []admin.OffsetChange `json:"offsets"` // input topics only
+	Topics  []string             `json:"deletedTopics"`
+	Kept    []KeptTopic          `json:"keptTopics,omitempty"`
+}
+
+// KeptTopic is a topic that a reset has left alone because another group owns it.
+type KeptTopic struct {
+	Topic string `json:"topic"`
+	Group string `json:"group"`
+}
+
+// Reset commits the new input offsets and then deletes the internal topics. With
+// this order, a retry after an interruption finds the same input topics.
+func Reset(ctx context.Context, cl *admin.Client, a *Application, o ResetOptions) (ResetResult, error) {
+	name := a.Group.Name
+	result := ResetResult{Offsets: []admin.OffsetChange{}}
+	for _, m := range a.Group.Members {
+		result.Members = append(result.Members, m.ID)
+	}
+	if n := len(a.Group.Members); n > 0 && !o.Force {
+		return result, &admin.Error{
+			Message: fmt.Sprintf("cannot reset: application %s is running (%s)",
+				name, humanize.Plural(int64(n), "member")),
+			Hint: "stop all instances, and use --force to remove killed ones before their sessions time out; " +
+				"list members with: moldau streams describe " + name,
+		}
+	}
+	var err error
+	result.Topics, result.Kept, err = a.selectTopics(o)
+	if err != nil {
+		return result, err
+	}
+	if len(a.Group.Members) > 0 && !o.DryRun {
+		if err := removeMembers(ctx, cl, a.Group); err != nil {
+			return result, err
+		}
+	}
+	before := make(admin.Offsets) // the committed offsets in the input topics
+	inputs := o.Inputs
+	for _, p := range a.Group.Partitions {
+		// A topic in Keep may be a real repartition topic, so its offsets change only if Inputs
+		// names it. Another group's topic is an input, and so is a changelog with committed offsets.
+		mayBeRepartition := topicKind(name, p.Topic) == "repartition" && a.claims[p.Topic].otherGroup == ""
+		isInternal := mayBeRepartition || slices.Contains(result.Topics, p.Topic)
+		if p.Offset == nil || isInternal {
+			continue
+		}
+		if before[p.Topic] == nil && len(o.Inputs) == 0 {
+			inputs = append(inputs, p.Topic)
+		}
+		before.Set(p.Topic, p.Partition, *p.Offset)
+	}
+	if len(inputs) > 0 {
+		// This turns the position into an offset for each partition.
+		after, err := cl.ResolveSeekOffsets(ctx, admin.SeekOptions{To: o.To, Topics: inputs}, before)
+		if err != nil {
+			return result, err
+		}
+		for _, at := range after.ToSortedList(name) {
+			result.Offsets = append(result.Offsets, admin.OffsetChange{
+				Topic:     at.Topic,
+				Partition: at.Partition,
+				Before:    before.Lookup(at.Topic, at.Partition),
+				After:     at.Offset,
+			})
+		}
+		if !o.DryRun {
+			// The offsets get no metadata, because the state that it describes is deleted.
+			if err := cl.CommitOffsets(ctx, name, after.ToCommitOffsets()); err != nil {
+				return result, err
+			}
+		}
+	}
+	if o.DryRun || len(result.Topics) == 0 {
+		return result, nil
+	}
+	if err := deleteInternalTopics(ctx, cl, result.Topics); err != nil {
+		// The new offsets have replaced the checkpoints that proved whose the changelogs are.
+		return result, &admin.Error{
+			Message: fmt.Sprintf("the offsets of %s are reset, but its internal topics are not all deleted: %v",
+				name, err),
+			Hint: "do not start the application; repeat the command with: --delete " + strings.Join(result.Topics, ","),
+			Err:  err,
+		}
+	}
+	return result, nil
+}
+
+func deleteInternalTopics(ctx context.Context, cl *admin.Client, topics []string) error {
+	responses, err := cl.Kadm.DeleteTopics(ctx, topics...)
+	if err != nil {
+		return admin.Translate(err)
+	}
+	for _, r := range responses.Sorted() {
+		if r.Err != nil {
+			return admin.TranslateError(r.Err, r.Topic, r.ErrMessage)
+		}
+	}
+	cl.AwaitPropagation(ctx) // a restarted application would not recreate a topic that a broker still lists
+	return nil
+}
+
+// rejoinWait is how long a live member may take to notice its removal and rejoin. It is slightly
+// longer than the heartbeat interval of Kafka clients.
+const rejoinWait = 4 * time.Second
+
+// removeMembers removes all members from a group. It fails if one rejoins within rejoinWait.
+func removeMembers(ctx context.Context, cl *admin.Client, g admin.GroupDescription) error {
+	req := kmsg.NewPtrLeaveGroupRequest()
+	req.Group = g.Name
+	for _, m := range g.Members {
+		member := kmsg.NewLeaveGroupRequestMember()
+		member.MemberID = m.ID
+		if m.Instance != "" { // a static member is identified by its instance ID alone (KIP-345)
+			member.MemberID, member.InstanceID = "", &m.Instance
+		}
+		member.Reason = kmsg.StringPtr("moldau streams reset --force")
+		req.Members = append(req.Members, member)
+	}
+	resp, err := req.RequestWith(ctx, cl.Kafka)
+	if err == nil {
+		err = kerr.ErrorForCode(resp.ErrorCode)
+	}
+	if err != nil {
+		return admin.GroupError(g.Name, err)
+	}
+	for _, m := range resp.Members {
+		err := kerr.ErrorForCode(m.ErrorCode)
+		if err != nil && !errors.Is(err, kerr.UnknownMemberID) { // the member has already left
+			return admin.GroupError(g.Name, err)
+		}
+	}
+	for begun := time.Now(); time.Since(begun) < rejoinWait; {
+		// Only the members are needed. The time is that against which the lag is measured, so any
+		// will do.
+		current, err := cl.DescribeGroupAndLag(ctx, g.Name, begun)
+		if err != nil && !errors.Is(err, kerr.GroupIDNotFound) { // an empty group without offsets may be deleted
+			return err
+		}
+		if n := len(current.Members); n > 0 {
+			return &admin.Error{
+				Message: fmt.Sprintf("cannot reset: %s of application %s rejoined, so it is still running",
+					humanize.Plural(int64(n), "member"), g.Name),
+				Hint: "stop all instances first",
+			}
+		}
+		if err := env.Sleep(ctx, env.RealClock{}, rejoinWait/20); err != nil {
+			return err
+		}
+	}
+	return nil
+}
