@@ -61,7 +61,7 @@ const menu = [
       ['queues', 'Queues'],
       ['transactions', 'Transactions'],
       ['applications', 'Streams'],
-      ['connectors', 'PostgreSQL'],
+      ['connectors', 'Connectors'],
     ],
   ],
   [
