@@ -48,7 +48,7 @@ linters:
       # Only the broker must use kit/env. Clients and test helpers use the real clock and operating system.
       - path-except: ^internal/
         linters: [forbidigo]
-      - path: ^internal/(cli|client|testkit)/
+      - path: ^internal/(cli|client|connector|testkit|web)/
         linters: [forbidigo]
       # The simulator's command reports its progress in real time.
       - path: ^internal/sim/simulate/
