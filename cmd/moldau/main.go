@@ -6,13 +6,14 @@ import (
 	"os"
 
 	"github.com/moldau/moldau/internal/cli"
+	"github.com/moldau/moldau/internal/cli/command"
 )
 
 // version is set by the linker (-X main.version=1.2.3).
 var version string
 
 func main() {
-	ctx, stop := cli.InterruptContext()
+	ctx, stop := command.InterruptContext()
 	code := cli.Run(ctx, version, os.Args[1:], os.Environ(), os.Stdin, os.Stdout, os.Stderr)
 	stop()
 	os.Exit(code)

@@ -3,6 +3,8 @@ package cli
 import (
 	"strings"
 	"testing"
+
+	"github.com/moldau/moldau/internal/cli/command"
 )
 
 func TestWithConnectionFlags(t *testing.T) {
@@ -27,20 +29,19 @@ func TestWithConnectionFlags(t *testing.T) {
 			want:    "moldau dev, moldau config docs, moldau log verify, moldau context list, moldau is up",
 		},
 	} {
-		if got := withFlags(t, c.flags).addFlagsToSuggestions(c.message); got != c.want {
+		if got := withFlags(t, c.flags).AddFlagsToSuggestions(c.message); got != c.want {
 			t.Errorf("with %q: got %q, want %q", c.flags, got, c.want)
 		}
 	}
-	got := withFlags(t, "--registry http://alice:secret@host").addFlagsToSuggestions("moldau schema list")
+	got := withFlags(t, "--registry http://alice:secret@host").AddFlagsToSuggestions("moldau schema list")
 	if strings.Contains(got, "secret") || !strings.Contains(got, "@host") {
 		t.Errorf("with a password in the registry's URL: got %q", got)
 	}
 }
 
-func withFlags(t *testing.T, flags string) *cli {
-	c := new(cli)
-	c.root = newRoot(c)
-	if err := c.root.ParseFlags(strings.Fields(flags)); err != nil {
+func withFlags(t *testing.T, flags string) *command.CLI {
+	c := new(command.CLI)
+	if err := newRoot(c).ParseFlags(strings.Fields(flags)); err != nil {
 		t.Fatal(err)
 	}
 	return c

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/moldau/moldau/internal/cli/command"
+	"github.com/moldau/moldau/internal/cli/serve"
 	"github.com/moldau/moldau/internal/client/apply"
 	"github.com/moldau/moldau/internal/config"
 	"github.com/moldau/moldau/internal/node/broker"
@@ -27,13 +29,13 @@ func writeStartupFile(t *testing.T, content string) string {
 // startWithFile starts a broker that applies a file.
 func startWithFile(t *testing.T, path, dir string, settings ...string) (*broker.Broker, *apply.Startup) {
 	t.Helper()
-	manifest, err := loadStartupFile(path, "" /* createTopics */, environ{"SHOP_PASSWORD=hunter2"})
+	manifest, err := serve.LoadStartupFile(path, "" /* createTopics */, command.Environ{"SHOP_PASSWORD=hunter2"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	startup := apply.NewStartup(manifest, slog.New(slog.DiscardHandler))
 	options := cluster.BrokerOptions(t, dir, settings...)
-	options.StartupTask = startupApplier{startup}
+	options.StartupTask = serve.StartupApplier{Startup: startup}
 	return cluster.StartBroker(t, options), startup
 }
 
@@ -115,11 +117,11 @@ func serveWithFile(t *testing.T, dir, file, password string, use func(shell)) er
 	defer cancel()
 	options := cluster.BrokerOptions(t, dir, config.ApplyFileKey+"="+writeStartupFile(t, file),
 		"authorizer.class.name="+config.StandardAuthorizer, "super.users=User:ANONYMOUS")
-	c := &cli{env: []string{"SHOP_PASSWORD=" + password}}
+	c := &command.CLI{Env: []string{"SHOP_PASSWORD=" + password}}
 	ready := make(chan string, 1)
 	ended := make(chan error, 1)
 	go func() {
-		ended <- c.runWithStartupFile(ctx, options, func(b *broker.Broker) { ready <- b.Info().Bootstrap })
+		ended <- serve.RunWithStartupFile(ctx, c, options, func(b *broker.Broker) { ready <- b.Info().Bootstrap })
 	}()
 	select {
 	case err := <-ended:
@@ -177,10 +179,10 @@ func TestServeIsReadyAfterItsTopics(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	c := &cli{env: []string{config.CreateTopicsVariable + "=a:2:1,b:1:1:compact"}}
+	c := &command.CLI{Env: []string{config.CreateTopicsVariable + "=a:2:1,b:1:1:compact"}}
 	options := cluster.BrokerOptions(t, t.TempDir(), config.ApplyFileKey+"="+writeStartupFile(t, "topics: [{name: c}]"))
 	var listed result
-	err := c.runWithStartupFile(ctx, options, func(b *broker.Broker) {
+	err := serve.RunWithStartupFile(ctx, c, options, func(b *broker.Broker) {
 		listed = newShell(t).run("", "topic", "describe", "a", "b", "c", "-b", b.Info().Bootstrap)
 		cancel()
 	})

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau/internal/cli/command"
 	"github.com/moldau/moldau/internal/client/apply"
 	"github.com/moldau/moldau/internal/config"
 	"github.com/moldau/moldau/internal/testkit/cluster"
@@ -88,7 +89,7 @@ func (s shell) withEnv(variable string) shell {
 // setQuotaOfAsterisk sets a quota that other tools accept, and that ours refuse.
 func (s shell) setQuotaOfAsterisk() {
 	s.t.Helper()
-	client, err := kadm.NewOptClient(kgo.SeedBrokers(environ(s.env).get("MOLDAU_BOOTSTRAP")))
+	client, err := kadm.NewOptClient(kgo.SeedBrokers(command.Environ(s.env).Get("MOLDAU_BOOTSTRAP")))
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -311,7 +312,7 @@ func TestApplySchemas(t *testing.T) {
 
 func TestApplyFinishesAfterAFailure(t *testing.T) {
 	s := newApplyShell(t)
-	registry, err := url.Parse(environ(s.env).get("MOLDAU_REGISTRY"))
+	registry, err := url.Parse(command.Environ(s.env).Get("MOLDAU_REGISTRY"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -19,12 +19,15 @@ func TestBackupCommands(t *testing.T) {
 	if !strings.Contains(out, "2 partitions") || !strings.Contains(out, "0 B shared") {
 		t.Errorf("created: %s", out)
 	}
-	var created createdBackup
+	var created struct {
+		ID         string
+		Partitions int
+	}
 	err := json.Unmarshal([]byte(s.mustRun("", "backup", "create", repo, "-o", "json")), &created)
 	if err != nil || created.Partitions != 2 || created.ID == "" {
 		t.Errorf("created: %+v, %v", created, err)
 	}
-	var list []listedBackup
+	var list []struct{ ID string }
 	if err := json.Unmarshal([]byte(s.mustRun("", "backup", "list", repo, "-o", "json")), &list); err != nil ||
 		len(list) != 2 || list[1].ID != created.ID {
 		t.Errorf("listed: %+v, %v", list, err)

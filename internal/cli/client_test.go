@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/moldau/moldau/internal/cli/command"
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/kit/disconnect"
 )
@@ -22,10 +23,10 @@ func connectWith(
 	s shell,
 	dial func(context.Context, string, string) (net.Conn, error),
 	opts ...kgo.Opt,
-) *client {
+) *command.Client {
 	t.Helper()
-	c := &cli{bootstrap: []string{strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")}, timeout: time.Minute}
-	cl, err := c.connectQuietly(t.Context(), append(opts, kgo.Dialer(dial), kgo.RetryBackoffFn(func(int) time.Duration {
+	c := &command.CLI{Env: s.env, Timeout: time.Minute}
+	cl, err := c.ConnectQuietly(t.Context(), append(opts, kgo.Dialer(dial), kgo.RetryBackoffFn(func(int) time.Duration {
 		return time.Millisecond
 	}))...)
 	if err != nil {
@@ -48,7 +49,7 @@ func TestClientRetriesEOFOnNewConnection(t *testing.T) {
 	if err := producer.ProduceSync(ctx, &kgo.Record{Topic: topic, Value: []byte("a")}).FirstErr(); err != nil {
 		t.Fatal("produce: ", err)
 	}
-	ends, err := producer.admin.ListOffsets(ctx, map[string][]int32{topic: {0}}, admin.TimestampLatest,
+	ends, err := producer.Admin.ListOffsets(ctx, map[string][]int32{topic: {0}}, admin.TimestampLatest,
 		admin.ReadCommitted)
 	if err != nil || ends[topic][0] != 1 {
 		t.Errorf("the end offsets are %v, %v; want 1", ends, err)
@@ -84,7 +85,7 @@ func TestPersistentEOFIsExplained(t *testing.T) {
 		}
 		return loginRequiredConn{conn.(*net.TCPConn)}, nil
 	})
-	_, err := cl.admin.TopicDetails(t.Context(), topic)
+	_, err := cl.Admin.TopicDetails(t.Context(), topic)
 	e, ok := errors.AsType[*admin.Error](err)
 	if !ok || !strings.Contains(e.Message, "connection closed") || !strings.Contains(e.Hint, "TLS and SASL") {
 		t.Errorf("got %#v", err)

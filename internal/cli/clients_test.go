@@ -5,7 +5,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
@@ -32,8 +31,7 @@ func TestClientCommands(t *testing.T) {
 		t.Fatal(err)
 	}
 	poll.Until(t, "the producer has pushed metrics", func() bool {
-		_, err := readClientMetrics(t.Context(), admin.NewClient(producer), "billing")
-		return err == nil
+		return shell.run("", "client", "metrics", "billing").code == exitOK
 	})
 	shell.runSteps("", []commandStep{
 		{"client list", exitOK, "billing User:ANONYMOUS 127.0.0.1 kgo"},

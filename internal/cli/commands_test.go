@@ -189,7 +189,10 @@ func TestBenchCommands(t *testing.T) {
 		{"e2e", "--rate", "1000", "--duration", "500ms", "--warmup", "100ms"},
 		{"txn", "--clients", "2", "-n", "20", "--warmup", "0"},
 	} {
-		var report benchReport
+		var report struct {
+			Records int64
+			Seconds float64
+		}
 		out := s.mustRun("", append(append([]string{"bench"}, args...), "--topic", topic, "-p", "2", "-o", "json")...)
 		if err := json.Unmarshal([]byte(out), &report); err != nil {
 			t.Fatal(err)

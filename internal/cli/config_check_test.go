@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/moldau/moldau/internal/cli/command"
 	"github.com/moldau/moldau/internal/config"
 )
 
@@ -43,7 +44,7 @@ func TestConfigProviders(t *testing.T) {
 	if err := os.Symlink(root+"/allowed-not", root+"/allowed/link"); err != nil {
 		t.Fatal(err)
 	}
-	env := environ{"APP_A=old", "APP_A=a", "APP_NESTED=${env:APP_A}", "ZONE=z", "ZONE_KEY=hunter2"}
+	env := command.Environ{"APP_A=old", "APP_A=a", "APP_NESTED=${env:APP_A}", "ZONE=z", "ZONE_KEY=hunter2"}
 	for _, c := range []struct{ value, want, err string }{
 		{value: "${env:APP_A}-${env:ZONE}/$x", want: "a-z/$x"},
 		{value: "${env:APP_NESTED}", want: "${env:APP_A}"},
@@ -67,7 +68,7 @@ func TestConfigProviders(t *testing.T) {
 		{value: "${dir:ROOT/allowed:link/a.properties}", err: "directly in the directory"},
 	} {
 		content := strings.ReplaceAll(providerSettings+"broker.rack="+c.value, "ROOT", root)
-		sources, err := (&configFlags{file: writeConfigFile(t, root+"/server.properties", content)}).sources(env)
+		sources, err := (&command.ConfigFlags{File: writeConfigFile(t, root+"/server.properties", content)}).Sources(env)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -128,14 +129,19 @@ func TestConfigCheck(t *testing.T) {
 	}
 	r := newShell(t, "KAFKA_NUM_PARTITON=3", "KAFKA_LOG_DIRS=/volume").
 		run("", "config", "check", "--config", file, "--set", "authorizer.class.name=a.B", "-o", "json")
-	var report configReport
+	type setting struct{ Key, Value, Source string }
+	var report struct {
+		Valid    bool
+		Errors   []string
+		Settings []setting
+	}
 	if err := json.Unmarshal([]byte(r.stdout), &report); err != nil {
 		t.Fatal(err, r)
 	}
 	if r.code != exitFailed || report.Valid || len(report.Errors) != 2 ||
 		!strings.Contains(report.Errors[0], "did you mean num.partitions?") ||
 		!strings.Contains(report.Errors[1], "authorizer.class.name") ||
-		!slices.Contains(report.Settings, checkedSetting{"log.dirs", "/volume", "environment KAFKA_LOG_DIRS"}) {
+		!slices.Contains(report.Settings, setting{"log.dirs", "/volume", "environment KAFKA_LOG_DIRS"}) {
 		t.Errorf("exit code %d, report %+v", r.code, report)
 	}
 }

@@ -7,7 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/moldau/moldau/internal/node/broker"
 	"github.com/moldau/moldau/internal/testkit/cluster"
+	"github.com/moldau/moldau/internal/web/console"
 )
 
 // frontEnds are the command line and the console of one cluster. Its brokers 1, 2 and 3 are in the
@@ -26,7 +28,9 @@ func newFrontEnds(t *testing.T) frontEnds {
 	const retention = "log.retention.hours=100"
 	options := cluster.BrokerOptions(t, t.TempDir(), retention, "offsets.topic.num.partitions=1",
 		"broker.rack=a", "moldau.http.listener=127.0.0.1:0")
-	options.NewConsole = newConsole
+	options.NewConsole = func(o broker.ConsoleOptions) (broker.Console, error) {
+		return console.New(console.Options(o))
+	}
 	first := cluster.StartBroker(t, options).Info()
 	for id, rack := range map[int]string{2: "a", 3: "b"} {
 		cluster.StartBroker(t, cluster.BrokerOptions(t, t.TempDir(), retention, "offsets.topic.num.partitions=1",
@@ -45,7 +49,8 @@ type refusal struct {
 // post returns the zero refusal for a success.
 func (f frontEnds) post(path, body string) (r refusal) {
 	f.t.Helper()
-	req, err := http.NewRequestWithContext(f.t.Context(), http.MethodPost, f.console+"api/"+path, strings.NewReader(body))
+	req, err := http.NewRequestWithContext(f.t.Context(), http.MethodPost, f.console+"api/"+path,
+		strings.NewReader(body))
 	if err != nil {
 		f.t.Fatal(err)
 	}
@@ -125,7 +130,8 @@ func TestConsoleAsksBeforeDataLoss(t *testing.T) {
 		{"topic/config", "orders", "delete.retention.ms", "1h", "orders: delete.retention.ms=1h" + loss},
 		{"topic/config", "orders", "min.compaction.lag.ms", "1", "orders: min.compaction.lag.ms=1" + loss},
 		{"topic/config", "orders", "local.retention.ms", "1h", ""},
-		{"topic/config", "orders", "unclean.leader.election.enable", "TRUE", "orders: unclean.leader.election.enable=TRUE" + loss},
+		{"topic/config", "orders", "unclean.leader.election.enable", "TRUE",
+			"orders: unclean.leader.election.enable=TRUE" + loss},
 		// The present default comes from the brokers' files, in hours.
 		{"broker/config", "2", "log.retention.ms", "103h", ""},
 		{"broker/config", "3", "log.retention.ms", "99h", "broker 3: log.retention.ms=99h" + loss},

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/sr"
+
+	"github.com/moldau/moldau/internal/cli/command"
 )
 
 func TestProduceAndConsumeWithSchemas(t *testing.T) {
@@ -13,8 +15,8 @@ func TestProduceAndConsumeWithSchemas(t *testing.T) {
 		t.Skip("starts a broker")
 	}
 	s := newShell(t, "MOLDAU_BOOTSTRAP="+startTestBroker(t))
-	c := &cli{env: s.env, timeout: probeTimeout}
-	config, err := c.registryConfig(t.Context())
+	c := &command.CLI{Env: s.env, Timeout: command.ProbeTimeout}
+	config, err := c.RegistryConfig(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,9 +38,10 @@ func TestProduceAndConsumeWithSchemas(t *testing.T) {
 	for want, args := range map[string][]string{
 		"{\"total\":5.00}\n":               consume("t", "-n", "1"),
 		"\x00\x00\x00\x00\x01\x04\x01\xf4": consume("t", "-n", "1", "-f", "%v"),
-		"2 8 0000000000000002":             consume("t", "-n", "1", "-d", "-f", "%k %K %k{hex}", "--filter", ".value.total > 9"),
-		"{\"total\":300.00}\n":             consume("t", "--search", `"total": 300`),
-		"{\"total\":270.07}\n":             consume("t", "-g", "g", "-n", "1", "--filter", ".key >= 2"),
+		"2 8 0000000000000002": consume("t", "-n", "1", "-d", "-f", "%k %K %k{hex}", "--filter",
+			".value.total > 9"),
+		"{\"total\":300.00}\n": consume("t", "--search", `"total": 300`),
+		"{\"total\":270.07}\n": consume("t", "-g", "g", "-n", "1", "--filter", ".key >= 2"),
 	} {
 		if got := s.mustRun("", args...); got != want {
 			t.Errorf("%q printed %q, want %q", args, got, want)
@@ -93,31 +96,6 @@ func TestCopyToMorePartitions(t *testing.T) {
 	slices.Sort(partitions)
 	if len(partitions) != 3 || partitions[1] == "0" || partitions[1] != partitions[2] {
 		t.Errorf("the records are in the partitions %v", partitions)
-	}
-}
-
-func TestRegistryCredentials(t *testing.T) {
-	for _, c := range []struct {
-		url      string
-		usesTLS  bool
-		wantUser string
-	}{
-		{"http://broker:8081", false, "alice"},
-		{"https://broker:8081", true, "alice"},
-		{"http://broker:8081", true, ""},
-		{"https://other:8081", false, ""},
-		{"http://broker:8081,http://other:8081", false, ""},
-		{"https://bob:secret@other:8081", false, "bob"},
-	} {
-		command := &cli{
-			env:         environ{"MOLDAU_SASL_PASSWORD=secret", "MOLDAU_REGISTRY=" + c.url},
-			bootstrap:   []string{"broker:9092"},
-			credentials: credentials{Username: "alice", TLS: c.usesTLS},
-		}
-		config, err := command.registryConfig(t.Context())
-		if err != nil || config.Username != c.wantUser || strings.Contains(config.URLs[0], "secret") {
-			t.Errorf("%+v: got %+v, %v", c, config, err)
-		}
 	}
 }
 

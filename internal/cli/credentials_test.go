@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/moldau/moldau/internal/cli/command"
 	"github.com/moldau/moldau/internal/security/tlsconfig"
 )
 
@@ -15,23 +16,8 @@ func TestOversizedCredentialFileIsRejected(t *testing.T) {
 		if err := os.WriteFile(path, make([]byte, size), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := readLimited(path); (err != nil) != wantError {
+		if _, err := command.ReadLimited(path); (err != nil) != wantError {
 			t.Errorf("a file of %d bytes gives the error %v", size, err)
-		}
-	}
-}
-
-func TestAnotherIdentityInheritsOnlyASuitableMechanism(t *testing.T) {
-	for _, c := range []struct {
-		flags      credentials
-		base, want string
-	}{
-		{flags: credentials{TokenFile: "token"}, base: "SCRAM-SHA-512", want: ""},
-		{flags: credentials{Username: "bob"}, base: "OAUTHBEARER", want: ""},
-		{flags: credentials{Username: "bob"}, base: "PLAIN", want: "PLAIN"},
-	} {
-		if got := c.flags.over(credentials{Mechanism: c.base}).Mechanism; got != c.want {
-			t.Errorf("%+v: got %q", c, got)
 		}
 	}
 }

@@ -36,18 +36,6 @@ func readBundle(t *testing.T, path string) map[string]string {
 	return files
 }
 
-func TestReadLastLines(t *testing.T) {
-	for input, want := range map[string]string{
-		"a\nb\n":               "a\nb\n",
-		"a\nbb\nc\n":           "bb\nc\n",
-		"a\na\na\na\nbbb\nc\n": "c\n",
-	} {
-		if got, err := readLastLines(strings.NewReader(input), 5); got != want || err != nil {
-			t.Errorf("%q: got %q, %v, want %q", input, got, err, want)
-		}
-	}
-}
-
 func TestBundleHasNoSecrets(t *testing.T) {
 	const module = "org.apache.kafka.common.security.plain.PlainLoginModule required "
 	const pem = "-----BEGIN PRIVATE KEY-----\nPLANTEDpem\n-----END PRIVATE KEY-----"

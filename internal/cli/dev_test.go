@@ -5,13 +5,10 @@ import (
 	"context"
 	"encoding/json"
 	"io"
-	"maps"
 	"os"
-	"slices"
+	"path/filepath"
 	"strings"
 	"testing"
-
-	"github.com/moldau/moldau/internal/node/broker"
 )
 
 // devReady is the JSON that dev prints once the cluster is serving.
@@ -89,7 +86,7 @@ func TestDevCluster(t *testing.T) {
 
 func TestClusterFlagMistakes(t *testing.T) {
 	dir := t.TempDir()
-	if err := os.Mkdir(nodeDir(dir, 3), 0o700); err != nil {
+	if err := os.Mkdir(filepath.Join(dir, "node-3"), 0o700); err != nil {
 		t.Fatal(err)
 	}
 	for want, args := range map[string][]string{
@@ -98,52 +95,6 @@ func TestClusterFlagMistakes(t *testing.T) {
 	} {
 		if r := newShell(t).run("", args...); r.code != exitUsage || !strings.Contains(r.stderr, want) {
 			t.Errorf("%v: exit code %d, want %q in %s", args, r.code, want, r.stderr)
-		}
-	}
-}
-
-// Two clusters that start at once both choose their ports before either serves.
-func TestDevClustersDoNotShareAPIPorts(t *testing.T) {
-	o := devOptions{brokers: 1, port: 9092, dir: t.TempDir()}
-	var all []broker.Options
-	for range 2 {
-		listeners, err := listenLocally(t.Context(), 1, 0 /* any free port */)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer closeListeners(listeners)
-		apiListeners := listenOnUsualAPIPorts(t.Context(), o)
-		defer closeListeners(slices.Collect(maps.Values(apiListeners)))
-		options, err := new(cli).devBrokerOptions(o, listeners, apiListeners)
-		if err != nil {
-			t.Fatal(err)
-		}
-		all = append(all, options...)
-	}
-	for _, options := range all {
-		for key := range usualAPIAddresses() {
-			ln, err := options.Env.Net.Listen(t.Context(), options.Static[key])
-			if err != nil {
-				t.Fatalf("%s: %v", key, err)
-			}
-			defer ln.Close()
-		}
-	}
-}
-
-func TestDemosDoNotSharePorts(t *testing.T) {
-	chosen := map[string]bool{}
-	for range 2 {
-		ports, err := reserveDemoPorts(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer closeListeners(ports.guards)
-		for _, ln := range slices.Concat(ports.kafka, ports.http) {
-			if chosen[ln.Addr().String()] {
-				t.Errorf("both demos have chosen %s", ln.Addr())
-			}
-			chosen[ln.Addr().String()] = true
 		}
 	}
 }

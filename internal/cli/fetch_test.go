@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"net"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -12,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/moldau/moldau/internal/cli/command"
 	"github.com/moldau/moldau/internal/client/admin"
 )
 
@@ -38,12 +38,8 @@ func TestDirectFetchSurvivesClosedConnection(t *testing.T) {
 	s.mustRun("a\n", "produce", topic)
 
 	var interrupted atomic.Bool
-	c := &cli{
-		bootstrap: []string{strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")},
-		timeout:   time.Minute,
-		stderr:    t.Output(),
-	}
-	cl, err := c.connect(t.Context(), kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
+	c := &command.CLI{Env: s.env, Timeout: time.Minute, Stderr: t.Output()}
+	cl, err := c.Connect(t.Context(), kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := admin.Dial(ctx, network, address)
 		if err != nil {
 			return nil, err
@@ -54,7 +50,7 @@ func TestDirectFetchSurvivesClosedConnection(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer cl.Close()
-	if err := cl.admin.CheckEnds(t.Context(), map[string][]int32{topic: {0}}); err != nil {
+	if err := cl.Admin.CheckEnds(t.Context(), map[string][]int32{topic: {0}}); err != nil {
 		t.Error(err)
 	}
 	if !interrupted.Load() {

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/moldau/moldau/internal/cli/command"
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/proto/offsetmeta"
 )
@@ -39,8 +40,8 @@ func TestSeekReportsOffsetFetchErrors(t *testing.T) {
 	s.mustRun("", "group", "seek", topic+"-a", "--to", "start", "--topic", topic)
 	s.mustRun(topic+",0,0", "group", "seek", topic+"-b", "--file", "-")
 
-	c := &cli{env: s.env, timeout: time.Minute, stderr: io.Discard}
-	cl, err := c.connect(t.Context(), kgo.RetryTimeout(time.Second),
+	c := &command.CLI{Env: s.env, Timeout: time.Minute, Stderr: io.Discard}
+	cl, err := c.Connect(t.Context(), kgo.RetryTimeout(time.Second),
 		kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
 			conn, err := admin.Dial(ctx, network, address)
 			if err != nil {
@@ -53,7 +54,7 @@ func TestSeekReportsOffsetFetchErrors(t *testing.T) {
 	}
 	defer cl.Close()
 	for _, o := range []admin.SeekOptions{{Topics: []string{topic}}, {Offsets: admin.Offsets{topic: {0: 0}}}} {
-		if changes, err := cl.admin.SeekGroup(t.Context(), topic+"-a", o); err == nil {
+		if changes, err := cl.Admin.SeekGroup(t.Context(), topic+"-a", o); err == nil {
 			t.Errorf("%+v: succeeded with %+v although OffsetFetch failed", o, changes)
 		}
 	}
@@ -72,8 +73,8 @@ func streamsMetadata(entries ...string) string {
 func TestSeekKeepsOnlyTheMetadataOfState(t *testing.T) {
 	s, topic := brokerShell(t)
 	s.mustRun("", "topic", "create", topic)
-	c := &cli{env: s.env, timeout: time.Minute, stderr: io.Discard}
-	cl, err := c.connect(t.Context())
+	c := &command.CLI{Env: s.env, Timeout: time.Minute, Stderr: io.Discard}
+	cl, err := c.Connect(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -85,11 +86,11 @@ func TestSeekKeepsOnlyTheMetadataOfState(t *testing.T) {
 	} {
 		var offsets kadm.Offsets
 		offsets.Add(kadm.Offset{Topic: topic, At: 1, LeaderEpoch: -1, Metadata: metadata})
-		if err := cl.kadm.CommitAllOffsets(t.Context(), topic, offsets); err != nil {
+		if err := cl.Kadm.CommitAllOffsets(t.Context(), topic, offsets); err != nil {
 			t.Fatal(err)
 		}
 		s.mustRun("", "group", "seek", topic, "--to", "start")
-		fetched, err := cl.kadm.FetchOffsets(t.Context(), topic)
+		fetched, err := cl.Kadm.FetchOffsets(t.Context(), topic)
 		if err != nil {
 			t.Fatal(err)
 		}

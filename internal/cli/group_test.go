@@ -112,7 +112,7 @@ func TestInterruptedGroupConsumeLeavesGroup(t *testing.T) {
 	interrupt()
 	select {
 	case <-exited:
-	case <-time.After(leaveTimeout):
+	case <-time.After(5 * time.Second): // the limit for leaving a group
 		t.Fatal("the interrupted member did not exit")
 	}
 	if g := s.describeGroup(group); g.State != "Empty" || g.LagRecords != 0 {
@@ -162,27 +162,6 @@ func TestDescribeConsumerProtocolGroup(t *testing.T) {
 	}
 }
 
-// A partition without a committed offset has an unknown lag, not a lag of 0.
-func TestFormatLagWithUncommittedPartitions(t *testing.T) {
-	three := int64(3)
-	known, unknown := admin.GroupPartition{Lag: &three}, admin.GroupPartition{}
-	for want, g := range map[string]admin.GroupDescription{
-		"0 records": {},
-		"3 records": {LagRecords: 3, Partitions: []admin.GroupPartition{known}},
-		"3 records, not counting 1 partition without a committed offset or a known end": {
-			LagRecords: 3,
-			Partitions: []admin.GroupPartition{known, unknown},
-		},
-		"unknown (no committed offsets or end offsets)": {
-			Partitions: []admin.GroupPartition{unknown, unknown},
-		},
-	} {
-		if got := formatLag(g); got != want {
-			t.Errorf("%q, want %q", got, want)
-		}
-	}
-}
-
 func TestGroupUsage(t *testing.T) {
 	s := newShell(t, "MOLDAU_BOOTSTRAP="+deadAddress)
 	for _, args := range [][]string{
@@ -197,12 +176,6 @@ func TestGroupUsage(t *testing.T) {
 	} {
 		if r := s.run("", args...); r.code != exitUsage {
 			t.Errorf("%v: exit code %d, %s", args, r.code, r.stderr)
-		}
-	}
-	for _, text := range []string{"t,0", "t,x,1", "t,0,-1", "", "# nothing"} {
-		c := &cli{stdin: strings.NewReader(text)}
-		if found, err := c.readOffsets("-"); err == nil {
-			t.Errorf("%q was read as %v", text, found)
 		}
 	}
 }
@@ -312,14 +285,5 @@ func TestLagExcludesDeletedRecords(t *testing.T) {
 	got := s.mustRun("", "group", "describe", group)
 	if !strings.Contains(got, "0 records; 15 records deleted unread") {
 		t.Errorf("described:\n%s", got)
-	}
-}
-
-func TestGroupListHelpNamesAllFilterValues(t *testing.T) {
-	flags := newGroupList(new(cli)).Flags()
-	for name, value := range map[string]string{"type": "streams", "state": "Dead"} {
-		if usage := flags.Lookup(name).Usage; !strings.Contains(usage, value) {
-			t.Errorf("the help of --%s omits %s: %s", name, value, usage)
-		}
 	}
 }

@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/cli/command"
 )
 
 // TestCommandsInGuides checks every moldau command line in the documents against the command tree.
@@ -77,8 +79,8 @@ func TestCheckDocumentedCommands(t *testing.T) {
 }
 
 func newCommandTree() *cobra.Command {
-	root := newRoot(&cli{})
-	initHelpAndCompletion(root)
+	root := newRoot(&command.CLI{})
+	command.InitHelpAndCompletion(root)
 	root.InitDefaultHelpCmd()
 	root.InitDefaultVersionFlag()
 	return root

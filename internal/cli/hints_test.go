@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/cli/command"
 )
 
 func TestHints(t *testing.T) {
@@ -51,7 +53,7 @@ func TestHints(t *testing.T) {
 
 // A hint must be for a word that the command rejects, and must name commands and flags that exist.
 func TestHintsMatchCommands(t *testing.T) {
-	root := newRoot(&cli{})
+	root := newRoot(&command.CLI{})
 	find := func(path string) *cobra.Command {
 		cmd, rest, err := root.Find(strings.Fields(path))
 		if err != nil || (len(rest) > 0 && cmd.HasSubCommands()) {
@@ -62,21 +64,21 @@ func TestHintsMatchCommands(t *testing.T) {
 	s := newShell(t, "MOLDAU_BOOTSTRAP="+deadAddress)
 	advisedCommand := regexp.MustCompile(`moldau((?: [a-z][a-z-]*)+)`)
 	advisedFlag := regexp.MustCompile(`--([a-z-]+)`)
-	for _, h := range hints {
-		for path := range strings.SplitSeq(strings.Replace(h.commands, "*", "topic list", 1), ",") {
-			for word := range strings.FieldsSeq(h.words) {
+	for _, h := range command.Hints {
+		for path := range strings.SplitSeq(strings.Replace(h.Commands, "*", "topic list", 1), ",") {
+			for word := range strings.FieldsSeq(h.Words) {
 				r := s.run("", append(strings.Fields(path), word, "x")...)
-				if r.code != exitUsage || !strings.Contains(r.stderr, word+": "+h.advice) {
+				if r.code != exitUsage || !strings.Contains(r.stderr, word+": "+h.Advice) {
 					t.Errorf("moldau %s %s x: %+v", path, word, r)
 				}
 			}
 			cmd := find(path)
-			for _, m := range advisedCommand.FindAllStringSubmatch(h.advice, -1) {
+			for _, m := range advisedCommand.FindAllStringSubmatch(h.Advice, -1) {
 				cmd = find(m[1])
 			}
-			for _, m := range advisedFlag.FindAllStringSubmatch(h.advice, -1) {
+			for _, m := range advisedFlag.FindAllStringSubmatch(h.Advice, -1) {
 				if cmd.Flag(m[1]) == nil {
-					t.Errorf("%q: %s has no flag %s", h.advice, cmd.CommandPath(), m[0])
+					t.Errorf("%q: %s has no flag %s", h.Advice, cmd.CommandPath(), m[0])
 				}
 			}
 		}

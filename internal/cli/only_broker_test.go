@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"strings"
@@ -47,10 +48,9 @@ func TestAnotherNameOfTheOnlyBrokerIsNoMistake(t *testing.T) {
 func TestHintTellsAdvertisedFromBootstrapAddresses(t *testing.T) {
 	for seed, want := range map[string]string{deadAddress: "moldau serve", "seed:9092": "advertised.listeners"} {
 		_, err := admin.Dialer{Seeds: []string{seed}}.Dial(t.Context(), "tcp", deadAddress)
-		var printed strings.Builder
-		printError(&printed, admin.Translate(fmt.Errorf("request: %w", err)))
-		if !strings.Contains(printed.String(), want) {
-			t.Errorf("with the seed %s: %s", seed, &printed)
+		hinted, ok := errors.AsType[*admin.Error](admin.Translate(fmt.Errorf("request: %w", err)))
+		if !ok || !strings.Contains(hinted.Hint, want) {
+			t.Errorf("with the seed %s: %#v", seed, hinted)
 		}
 	}
 }

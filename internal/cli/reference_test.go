@@ -9,6 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/moldau/moldau/internal/cli/command"
 )
 
 var rewrite = flag.Bool("rewrite", false, "regenerate docs/reference/commands.md")
@@ -16,7 +18,7 @@ var rewrite = flag.Bool("rewrite", false, "regenerate docs/reference/commands.md
 // TestCommandReference checks that docs/reference/commands.md matches the help of the commands.
 func TestCommandReference(t *testing.T) {
 	const path = "../../docs/reference/commands.md"
-	want := renderCommandReference(newRoot(&cli{}))
+	want := renderCommandReference(newRoot(&command.CLI{}))
 	if *rewrite {
 		if err := os.WriteFile(path, []byte(want), 0o644); err != nil {
 			t.Fatal(err)

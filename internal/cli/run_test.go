@@ -4,18 +4,22 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
 	"github.com/spf13/cobra"
-	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/cli/command"
+)
+
+// The exit codes, on which scripts rely.
+const (
+	exitOK     = 0
+	exitFailed = 1
+	exitUsage  = 2
+	exitDrift  = 3
 )
 
 // shell runs command lines in process with an isolated environment.
@@ -185,7 +189,7 @@ func TestEveryCommandHasAnExample(t *testing.T) {
 			visit(sub)
 		}
 	}
-	visit(newRoot(&cli{}))
+	visit(newRoot(&command.CLI{}))
 }
 
 func TestHelpHidesClientFlagsForLocalCommands(t *testing.T) {
@@ -232,7 +236,7 @@ func TestExamplesUseValidCommandsAndFlags(t *testing.T) {
 			visit(root, sub)
 		}
 	}
-	root := newRoot(&cli{})
+	root := newRoot(&command.CLI{})
 	visit(root, root)
 }
 
@@ -280,39 +284,8 @@ func TestMalformedContextFileIsNotOverwritten(t *testing.T) {
 	}
 }
 
-func TestBootstrapAddressPrecedence(t *testing.T) {
-	s := newShell(t)
-	s.mustRun("", "context", "set", "used", "-b", "used:1")
-	s.mustRun("", "context", "set", "named", "-b", "named:1")
-	for _, c := range []struct {
-		bootstrap []string
-		context   string
-		env       []string
-		want      string
-	}{
-		{nil, "", nil, "used:1"},
-		{nil, "", []string{"MOLDAU_CONTEXT=named"}, "named:1"},
-		{nil, "", []string{"MOLDAU_CONTEXT=named", "MOLDAU_BOOTSTRAP=env:1, env:2"}, "env:1 env:2"},
-		{nil, "named", []string{"MOLDAU_BOOTSTRAP=env:1"}, "named:1"},
-		{[]string{"flag"}, "named", []string{"MOLDAU_BOOTSTRAP=env:1"}, "flag:9092"},
-		{[]string{"::1", "[::2]:7"}, "", nil, ""},
-		{[]string{"[::1]", "[::2]:7"}, "", nil, "[::1]:9092 [::2]:7"},
-	} {
-		inv := &cli{env: append(slices.Clone(s.env), c.env...), bootstrap: c.bootstrap, context: c.context}
-		target, err := inv.target()
-		got := target.addresses
-		if strings.Join(got, " ") != c.want || (err != nil) != (c.want == "") {
-			t.Errorf("%+v: %v, %v", c, got, err)
-		}
-	}
-	none := &cli{env: newShell(t).env}
-	if got, err := none.target(); err != nil || !slices.Equal(got.addresses, []string{defaultAddress}) {
-		t.Errorf("no configuration: %v, %v, want %s", got, err, defaultAddress)
-	}
-}
-
 func TestVersionAsJSON(t *testing.T) {
-	var v buildVersion
+	var v struct{ Version, Go string }
 	err := json.Unmarshal([]byte(newShell(t).mustRun("", "version", "-o", "json")), &v)
 	if err != nil || v.Version == "" || v.Go == "" {
 		t.Errorf("%+v, %v", v, err)
@@ -322,40 +295,10 @@ func TestVersionAsJSON(t *testing.T) {
 func TestInterruptedConsumeExitsWithZero(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	address := fakeServer(t, respondWith(""))
 	var stdout, stderr bytes.Buffer
-	code := Run(ctx, "", []string{"consume", "t", "-b", address}, newShell(t).env, nil, &stdout, &stderr)
+	code := Run(ctx, "", []string{"consume", "t", "-b", deadAddress}, newShell(t).env, nil, &stdout, &stderr)
 	if code != exitOK {
 		t.Errorf("exit code %d: %s", code, stderr.String())
-	}
-}
-
-// kgo's error for a CRC mismatch does not include the partition or the offset.
-func TestFetchErrorIncludesLocation(t *testing.T) {
-	err := fetchError("orders", 3, 42, errors.New("encoded crc 1 does not match calculated crc 2"), "--from")
-	var f *admin.Error
-	if !errors.As(err, &f) ||
-		!strings.Contains(f.Message, "partition 3 of orders cannot be read at offset 42: encoded crc") ||
-		!strings.Contains(f.Hint, "log verify") {
-		t.Errorf("%v", err)
-	}
-	if err := fetchError("orders", 3, -1, errors.New("a bad byte"),
-		"--from"); !strings.Contains(err.Error(), "partition 3 of orders cannot be read: a bad byte") {
-		t.Errorf("with an unknown offset: %v", err)
-	}
-	if err := fetchError("orders", 3, 42, kerr.TopicAuthorizationFailed,
-		""); !strings.Contains(err.Error(), "not authorized") {
-		t.Errorf("%v", err)
-	}
-}
-
-func TestPrintErrorPrintsHintPerJoinedError(t *testing.T) {
-	var b strings.Builder
-	printError(&b, errors.Join(&admin.Error{Message: "one", Hint: "this"}, errors.New("two"),
-		errors.Join(&admin.Error{Message: "three"})))
-	got, want := b.String(), "moldau: one\n  hint: this\nmoldau: two\nmoldau: three\n"
-	if got != want {
-		t.Errorf("%q, want %q", got, want)
 	}
 }
 
@@ -367,18 +310,9 @@ func TestFormatBytes(t *testing.T) {
 		1536:    "1.5 KiB",
 		3 << 30: "3.0 GiB",
 	} {
-		if got := formatBytes(n); got != want {
+		if got := command.FormatBytes(n); got != want {
 			t.Errorf("formatBytes(%v) = %q, want %q", n, got, want)
 		}
-	}
-}
-
-func TestErrorWithSeveralCausesKeepsItsText(t *testing.T) {
-	a, b := errors.New("a"), errors.New("b")
-	var got strings.Builder
-	printError(&got, errors.Join(fmt.Errorf("read f: %w: %w", a, b), b))
-	if want := "moldau: read f: a: b\nmoldau: b\n"; got.String() != want {
-		t.Errorf("got %q, want %q", got.String(), want)
 	}
 }
 

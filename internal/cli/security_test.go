@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moldau/moldau/internal/cli/command"
 	"github.com/moldau/moldau/internal/config"
 	"github.com/moldau/moldau/internal/security/pki"
 	"github.com/moldau/moldau/internal/testkit/cluster"
@@ -25,13 +26,13 @@ type securedBroker struct {
 
 func startSecuredBroker(t *testing.T) securedBroker {
 	b := securedBroker{shell: newShell(t), dir: t.TempDir()}
-	var secured securedCluster
+	var secured struct{ Nodes []struct{ Config string } }
 	if err := json.Unmarshal([]byte(b.mustRun("", "security", "init", b.dir, "--nodes", "127.0.0.1", "-o", "json")),
 		&secured); err != nil {
 		t.Fatal(err)
 	}
 	b.mustRun("", "config", "check", "--config", secured.Nodes[0].Config)
-	sources, err := (&configFlags{file: secured.Nodes[0].Config}).sources(nil)
+	sources, err := (&command.ConfigFlags{File: secured.Nodes[0].Config}).Sources(nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -80,19 +81,35 @@ func TestPatterns(t *testing.T) {
 	})
 }
 
+// sharedText is output that a test reads while a command writes it.
+type sharedText struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+func (s *sharedText) Write(p []byte) (int, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.text.Write(p)
+}
+
+func (s *sharedText) String() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.text.String()
+}
+
 // background is a command that runs until the test stops it.
 type background struct {
-	text *strings.Builder
-	out  *lockedWriter
+	text *sharedText
 	stop func() (code int)
 }
 
 func (s shell) start(args ...string) background {
 	ctx, cancel := context.WithCancel(s.t.Context())
-	b := background{text: new(strings.Builder)}
-	b.out = &lockedWriter{w: b.text}
+	b := background{text: new(sharedText)}
 	code := make(chan int, 1)
-	go func() { code <- Run(ctx, "", args, s.env, nil, b.out, io.Discard) }()
+	go func() { code <- Run(ctx, "", args, s.env, nil, b.text, io.Discard) }()
 	b.stop = func() int {
 		cancel()
 		return <-code
@@ -102,11 +119,7 @@ func (s shell) start(args ...string) background {
 
 func (b background) await(t *testing.T, text string) {
 	t.Helper()
-	poll.Until(t, "the output has "+text, func() bool {
-		b.out.mu.Lock()
-		defer b.out.mu.Unlock()
-		return strings.Contains(b.text.String(), text)
-	})
+	poll.Until(t, "the output has "+text, func() bool { return strings.Contains(b.text.String(), text) })
 }
 
 func TestConsumeFollowsPatterns(t *testing.T) {

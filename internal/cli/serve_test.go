@@ -1,20 +1,19 @@
 package cli
 
 import (
-	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 
+	"github.com/moldau/moldau/internal/cli/command"
 	"github.com/moldau/moldau/internal/cli/demo"
-	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/cli/serve"
 )
 
 // The commands that serve and demo suggest must be valid command lines.
 func TestSuggestedCommandsAreValid(t *testing.T) {
-	lines := []string{quickStartCommand("moldau", "127.0.0.1:9092")}
+	lines := []string{serve.QuickStartCommand("moldau", "127.0.0.1:9092")}
 	for line := range strings.Lines(demo.ConnectHelp("moldau", "127.0.0.1:9092")) {
 		if words, found := strings.CutPrefix(line, "  moldau   "); found {
 			lines = append(lines, words)
@@ -28,7 +27,7 @@ func TestSuggestedCommandsAreValid(t *testing.T) {
 				continue
 			}
 			commands++
-			cmd, rest, err := newRoot(&cli{}).Find(words[1:])
+			cmd, rest, err := newRoot(&command.CLI{}).Find(words[1:])
 			if err != nil {
 				t.Errorf("%q: %v", part, err)
 				continue
@@ -46,47 +45,6 @@ func TestSuggestedCommandsAreValid(t *testing.T) {
 	}
 	if commands != 3 {
 		t.Errorf("%d commands in %q, want 3", commands, lines)
-	}
-}
-
-func TestPortInUseHintNamesConfigKey(t *testing.T) {
-	for where, want := range map[string]string{
-		"listener PLAINTEXT":   "--set listeners=PLAINTEXT://localhost:19092",
-		"moldau.http.listener": "--set moldau.http.listener=127.0.0.1:19644",
-	} {
-		var b strings.Builder
-		err := withPortInUseHint(fmt.Errorf("%s: cannot listen on x: %w", where, syscall.EADDRINUSE))
-		printError(&b, err)
-		if !strings.Contains(b.String(), "  hint: use another port with "+want+"\n") || !env.AddressInUse(err) {
-			t.Errorf("%s: %s", where, b.String())
-		}
-	}
-	if err := withPortInUseHint(nil); err != nil {
-		t.Errorf("nil was converted to %v", err)
-	}
-}
-
-func TestInvocationName(t *testing.T) {
-	for executable, want := range map[string]string{
-		"/tmp/go-build12/b001/exe/moldau":  "go run ./cmd/moldau",
-		"/cache/go-build/0a/0a12-d/moldau": "go run ./cmd/moldau",
-		"/usr/local/bin/moldau":            "bin/moldau",
-		"":                                 "bin/moldau",
-	} {
-		if got := invocationName(executable, "bin/moldau"); got != want {
-			t.Errorf("%q: %q, want %q", executable, got, want)
-		}
-	}
-}
-
-func TestOnlyLargeHeapsOfBuffersAreCollectedMoreOften(t *testing.T) {
-	for _, c := range []struct {
-		liveMiB, scannableMiB uint64
-		want                  int
-	}{{0, 0, 200}, {4, 1, 200}, {1000, 1000, 200}, {1000, 500, 100}, {20, 2, 40}, {1000, 10, 25}} {
-		if got := gcPercent(c.liveMiB<<20, c.scannableMiB<<20); got != c.want {
-			t.Errorf("%+v: %d", c, got)
-		}
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau/internal/cli/command"
 	"github.com/moldau/moldau/internal/client/admin"
 )
 
@@ -225,7 +226,7 @@ func TestAbortByTransactionalID(t *testing.T) {
 func TestMarkersAndEmptyPartitionsAreNoLag(t *testing.T) {
 	s, name := brokerShell(t)
 	s.mustRun("", "topic", "create", name, "-p", "2")
-	cl, err := kgo.NewClient(kgo.SeedBrokers(environ(s.env).get("MOLDAU_BOOTSTRAP")), kgo.TransactionalID(name),
+	cl, err := kgo.NewClient(kgo.SeedBrokers(command.Environ(s.env).Get("MOLDAU_BOOTSTRAP")), kgo.TransactionalID(name),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	if err != nil {
 		t.Fatal(err)

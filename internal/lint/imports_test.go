@@ -199,17 +199,28 @@ var importRules = []importRule{
 		layer: "internal/cli",
 		mayImport: upToClient + " examples/pageviews internal/connector internal/node/broker internal/store " +
 			"internal/tools internal/web streams",
-		reason: "the CLI acts as a client, starts a whole broker or runs an offline tool",
+		reason: "a command acts as a client, starts a whole broker or runs an offline tool",
+	},
+	{
+		layer:     "internal/cli/command",
+		mayImport: upToClient,
+		reason:    "moldau-iceberg imports it, and must not compile the broker or the other commands",
+	},
+	{
+		layer:     "internal/cli/connector",
+		mayImport: upToClient + " internal/cli/command internal/connector$",
+		reason:    "moldau-iceberg imports it, and must not compile the broker or the other commands",
 	},
 	{
 		layer:     "cmd",
-		mayImport: "internal/cli",
+		mayImport: "internal/cli$ internal/cli/command",
 		reason:    "main only calls internal/cli",
 	},
 	{
-		layer:     "iceberg",
-		mayImport: upToKit + " internal/cli internal/client internal/connector internal/store/objectstore streams/serde",
-		reason:    "the Iceberg sink is a Kafka client",
+		layer: "iceberg",
+		mayImport: upToKit + " internal/cli/command internal/cli/connector internal/client internal/connector$ " +
+			"internal/store/objectstore streams/serde",
+		reason: "the Iceberg sink is a Kafka client",
 	},
 	{
 		layer:     "internal/lint",
@@ -344,6 +355,11 @@ var importRules = []importRule{
 		imports: "internal/node/broker",
 		notIn:   "internal/node internal/tools",
 		reason:  "broker wires the components together; no component or tool depends on it",
+	},
+	{
+		imports: "internal/web",
+		onlyIn:  "internal/cli/serve internal/web",
+		reason:  "only the commands that run a broker hand it the web servers",
 	},
 	{
 		imports: testKit,
@@ -657,6 +673,11 @@ func TestCheckImport(t *testing.T) {
 		{".", false, module + "/internal/kit/must", false},
 		{"internal/node/tier", false, module + "/internal/node/peer", true},
 		{"internal/node/peer", false, module + "/internal/node/tier", false},
+		{"internal/cli/command", false, module + "/internal/node/broker", false},
+		{"internal/cli/connector", false, module + "/internal/cli/serve", false},
+		{"iceberg/cmd/moldau-iceberg", false, module + "/internal/cli", false},
+		{"internal/client/queue", false, module + "/internal/web/console", false},
+		{"internal/connector", false, module + "/internal/cli/command", false},
 		{"internal/new", false, "fmt", false},
 	} {
 		err := checkImport(c.dir, c.isTest, c.imported)

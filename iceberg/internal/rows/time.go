@@ -10,7 +10,6 @@ import (
 	"github.com/apache/iceberg-go"
 
 	"github.com/moldau/moldau/internal/connector"
-	"github.com/moldau/moldau/internal/connector/postgres"
 )
 
 const (
@@ -122,9 +121,9 @@ func parseCount(text string, unit time.Duration) (micros int64, ok bool) {
 	switch {
 	case err != nil || unit == 0:
 		return 0, false
-	case n >= postgres.DebeziumInfiniteMillis, unit == day && n == postgres.DebeziumInfiniteDate:
+	case n >= connector.DebeziumInfiniteMillis, unit == day && n == connector.DebeziumInfiniteDate:
 		return lastMicros, true
-	case n <= postgres.DebeziumMinusInfiniteMillis, unit == day && n == postgres.DebeziumMinusInfiniteDate:
+	case n <= connector.DebeziumMinusInfiniteMillis, unit == day && n == connector.DebeziumMinusInfiniteDate:
 		return firstMicros, true
 	case unit == time.Nanosecond:
 		return time.Unix(0, n).UnixMicro(), true

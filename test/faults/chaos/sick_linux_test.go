@@ -34,7 +34,7 @@ var sickFaults = []fault{
 func buildSickBinary(t *testing.T) string {
 	root, err := filepath.Abs("../../..")
 	must(t, err)
-	serve := filepath.Join(root, "internal/cli/serve.go")
+	serve := filepath.Join(root, "internal/cli/serve/serve.go")
 	source, err := os.ReadFile(serve)
 	must(t, err)
 	const call = "env.Real()"
@@ -46,7 +46,8 @@ func buildSickBinary(t *testing.T) string {
 	dir := t.TempDir()
 	overlay, err := json.Marshal(map[string]map[string]string{"Replace": {
 		serve: filepath.Join(dir, "serve.go"),
-		filepath.Join(root, "internal/cli/sick_env.go"): filepath.Join(root, "test/faults/chaos/testdata/sick_env.go"),
+		filepath.Join(root, "internal/cli/serve/sick_env.go"): filepath.Join(root,
+			"test/faults/chaos/testdata/sick_env.go"),
 	}})
 	must(t, err)
 	must(t, os.WriteFile(filepath.Join(dir, "serve.go"), source, 0o600))

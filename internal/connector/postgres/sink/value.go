@@ -13,7 +13,7 @@ import (
 
 	"github.com/go-json-experiment/json/jsontext"
 
-	"github.com/moldau/moldau/internal/connector/postgres"
+	"github.com/moldau/moldau/internal/connector"
 )
 
 // arrayDimensionsMax is PostgreSQL's limit.
@@ -192,9 +192,9 @@ func durationText(n int64, unit time.Duration) []byte {
 
 func dateText(days int64) ([]byte, error) {
 	switch {
-	case days == postgres.DebeziumInfiniteDate, days == math.MaxInt32:
+	case days == connector.DebeziumInfiniteDate, days == math.MaxInt32:
 		return []byte("infinity"), nil
-	case days == postgres.DebeziumMinusInfiniteDate, days == math.MinInt32:
+	case days == connector.DebeziumMinusInfiniteDate, days == math.MinInt32:
 		return []byte("-infinity"), nil
 	case days != int64(int32(days)):
 		return nil, errors.New("the number is too large for days; name its unit with --time-units TOPIC.FIELD=UNIT")
@@ -204,9 +204,9 @@ func dateText(days int64) ([]byte, error) {
 
 func timestampText(n int64, unit timeUnit) ([]byte, error) {
 	switch n {
-	case postgres.DebeziumInfiniteMillis, math.MaxInt64:
+	case connector.DebeziumInfiniteMillis, math.MaxInt64:
 		return []byte("infinity"), nil
-	case postgres.DebeziumMinusInfiniteMillis, math.MinInt64:
+	case connector.DebeziumMinusInfiniteMillis, math.MinInt64:
 		return []byte("-infinity"), nil
 	}
 	perSecond := int64(time.Second / unit.length)

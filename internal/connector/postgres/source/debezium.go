@@ -10,7 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgtype"
 
-	"github.com/moldau/moldau/internal/connector/postgres"
+	"github.com/moldau/moldau/internal/connector"
 )
 
 const secondsPerDay = 24 * 60 * 60
@@ -110,9 +110,9 @@ func base64Appender() appender {
 func appendDebeziumDate(dst, text []byte) []byte {
 	switch string(text) {
 	case "infinity":
-		return strconv.AppendInt(dst, postgres.DebeziumInfiniteDate, 10)
+		return strconv.AppendInt(dst, connector.DebeziumInfiniteDate, 10)
 	case "-infinity":
-		return strconv.AppendInt(dst, postgres.DebeziumMinusInfiniteDate, 10)
+		return strconv.AppendInt(dst, connector.DebeziumMinusInfiniteDate, 10)
 	}
 	return strconv.AppendInt(dst, parseTimestamp(text).Unix()/secondsPerDay, 10)
 }
@@ -121,9 +121,9 @@ func appendDebeziumTimestamp(dst, text []byte, unit time.Duration) []byte {
 	isMilliseconds := unit == time.Millisecond
 	switch {
 	case string(text) == "infinity" && isMilliseconds:
-		return strconv.AppendInt(dst, postgres.DebeziumInfiniteMillis, 10)
+		return strconv.AppendInt(dst, connector.DebeziumInfiniteMillis, 10)
 	case string(text) == "-infinity" && isMilliseconds:
-		return strconv.AppendInt(dst, postgres.DebeziumMinusInfiniteMillis, 10)
+		return strconv.AppendInt(dst, connector.DebeziumMinusInfiniteMillis, 10)
 	case string(text) == "infinity":
 		return strconv.AppendInt(dst, math.MaxInt64, 10)
 	case string(text) == "-infinity":

@@ -1,7 +1,7 @@
-// The chaos test adds this file to internal/cli with a build overlay, and makes `moldau serve` use
+// The chaos test adds this file to internal/cli/serve with a build overlay, and makes `moldau serve` use
 // sickEnv. See sick_linux_test.go.
 
-package cli
+package serve
 
 import (
 	"fmt"

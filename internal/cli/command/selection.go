@@ -1,0 +1,146 @@
+package command
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/client/admin"
+)
+
+// PatternHelp is the paragraph on --regex in the help of a command with a Selection.
+const PatternHelp = `With --regex, each argument is a regular expression (RE2) that must match a whole name, as in
+'orders-.*'. It never matches an internal topic such as __consumer_offsets.`
+
+// Selection holds the arguments of a command that takes names or, with --regex, patterns.
+type Selection struct {
+	IsRegex  bool
+	Args     []string
+	Patterns []*regexp.Regexp // nil without --regex
+}
+
+// AddFlag registers --regex, with rpk's shorthand unless the command uses that otherwise.
+func (s *Selection) AddFlag(cmd *cobra.Command) {
+	shorthand := "r"
+	if cmd.Flags().ShorthandLookup(shorthand) != nil {
+		shorthand = ""
+	}
+	cmd.Flags().BoolVarP(&s.IsRegex, "regex", shorthand, false,
+		"treat the arguments as regular expressions that match whole names")
+}
+
+// Parse sets the arguments, which may be any names.
+func (s *Selection) Parse(args []string) error {
+	s.Args = args
+	s.Patterns = nil
+	if !s.IsRegex {
+		return nil
+	}
+	if len(args) == 0 {
+		return Usagef("missing argument: --regex needs a pattern")
+	}
+	for _, arg := range args {
+		// It must be valid by itself, or "a)|(b" would escape the anchors.
+		_, err := regexp.Compile(arg)
+		var whole *regexp.Regexp
+		if err == nil {
+			whole, err = regexp.Compile(`^(?:` + arg + `)$`)
+		}
+		if err != nil {
+			return Usagef("invalid pattern %q: %v; write .* for any text", arg, err)
+		}
+		s.Patterns = append(s.Patterns, whole)
+	}
+	return nil
+}
+
+// ParseTopics is like parse, and explains an argument that cannot be the name of a topic.
+func (s *Selection) ParseTopics(args []string) error {
+	for _, arg := range args {
+		switch {
+		case s.IsRegex:
+		case strings.ContainsAny(arg, `*?+[]()|^$\`):
+			return Usagef("%q is not a topic name; for a pattern, add --regex and write .* for any text", arg)
+		case strings.Contains(arg, ","):
+			return Usagef("%q is not a topic name; separate several names with spaces", arg)
+		}
+	}
+	return s.Parse(args)
+}
+
+// Matches reports whether name is selected. Without arguments, every name is.
+func (s *Selection) Matches(name string) bool {
+	if !s.IsRegex {
+		return len(s.Args) == 0 || slices.Contains(s.Args, name)
+	}
+	return slices.ContainsFunc(s.Patterns, func(p *regexp.Regexp) bool { return p.MatchString(name) })
+}
+
+// filter returns the selected names, sorted. It may reuse the slice.
+func (s *Selection) filter(names []string) []string {
+	slices.Sort(names)
+	return slices.DeleteFunc(names, func(name string) bool { return !s.Matches(name) })
+}
+
+// CheckNamesExist returns an error if an argument is the name of a topic or group that is not among
+// the existing ones. It ignores patterns.
+func (s *Selection) CheckNamesExist(noun string, existing []string) error {
+	exists := func(name string) bool { return slices.Contains(existing, name) }
+	missing := slices.DeleteFunc(slices.Clone(s.Args), exists)
+	if s.IsRegex || len(missing) == 0 {
+		return nil
+	}
+	return (&Selection{Args: missing}).NoMatch(noun)
+}
+
+// NoMatch returns the error for arguments that select no topic or no group.
+func (s *Selection) NoMatch(noun string) error {
+	hint := fmt.Sprintf("see: moldau %s list", noun)
+	if s.IsRegex {
+		hint = "a pattern must match a whole name, as in 'orders-.*'; " + hint
+	}
+	return &admin.Error{Message: fmt.Sprintf("no %s matches %s", noun, strings.Join(s.Args, " or ")), Hint: hint}
+}
+
+// MatchingTopics returns the existing topics that s selects, without the internal ones.
+func (cl *Client) MatchingTopics(ctx context.Context, s *Selection) ([]string, error) {
+	details, err := cl.Kadm.ListTopics(ctx)
+	return s.filter(details.Names()), admin.Translate(err)
+}
+
+// SelectTopics returns the named topics, or those that match the patterns. It fails if none matches.
+func (cl *Client) SelectTopics(ctx context.Context, s *Selection) ([]string, error) {
+	if !s.IsRegex {
+		return s.Args, nil
+	}
+	names, err := cl.MatchingTopics(ctx, s)
+	if err == nil && len(names) == 0 {
+		return nil, s.NoMatch("topic")
+	}
+	return names, err
+}
+
+// SelectGroups returns the named groups, or those that match the patterns. It fails if none
+// matches.
+func (cl *Client) SelectGroups(ctx context.Context, s *Selection) ([]string, error) {
+	if !s.IsRegex {
+		return s.Args, nil
+	}
+	groups, err := cl.Admin.ListGroups(ctx, nil /* states */, nil /* types */)
+	if err != nil {
+		return nil, admin.Translate(err)
+	}
+	var names []string
+	for _, g := range groups {
+		names = append(names, g.Name)
+	}
+	names = s.filter(names)
+	if len(names) == 0 {
+		return nil, s.NoMatch("group")
+	}
+	return names, nil
+}

@@ -1,0 +1,52 @@
+// Package connector has what the commands of all connectors share, and those of `moldau iceberg`. With
+// package command, it is the whole command line of the program moldau-iceberg.
+package connector
+
+import (
+	"context"
+	"log/slog"
+	"regexp"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/cli/command"
+	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/connector"
+)
+
+// NamePattern matches the names that can be part of the name of a replication slot or a namespace.
+var NamePattern = regexp.MustCompile(`^[a-z][a-z0-9_]{0,39}$`)
+
+// NewRunner checks the name and the connection flags without connecting. The runner logs to
+// standard error.
+func NewRunner(
+	c *command.CLI, system admin.ConnectorSystem, kind admin.ConnectorKind, name string,
+) (*connector.Runner, error) {
+	if !NamePattern.MatchString(name) {
+		return nil, command.Usagef("invalid name %q; use a lowercase letter and up to 39 more, digits or _", name)
+	}
+	// target resolves the addresses and credentials of the brokers, and fails if they are invalid.
+	if _, err := c.Target(); err != nil {
+		return nil, err
+	}
+	var handler slog.Handler = slog.NewTextHandler(c.Stderr, nil)
+	if c.Output == "json" {
+		handler = slog.NewJSONHandler(c.Stderr, nil)
+	}
+	connect := func(ctx context.Context, opts ...kgo.Opt) (*kgo.Client, error) {
+		identity := kgo.ClientID(system.ID(kind, name))
+		cl, err := c.ConnectQuietly(ctx, append([]kgo.Opt{identity}, opts...)...)
+		if err != nil {
+			return nil, err
+		}
+		return cl.Client, nil
+	}
+	return &connector.Runner{
+		System:      system,
+		Kind:        kind,
+		Name:        name,
+		IsPermanent: connector.IsPermanent,
+		Kafka:       connect,
+		Log:         slog.New(handler).With(string(kind), name),
+	}, nil
+}

@@ -1,0 +1,138 @@
+package connector
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/cli/command"
+	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
+)
+
+// NewStatus returns the subcommand status for the connectors of a system.
+func NewStatus(c *command.CLI, system admin.ConnectorSystem) *cobra.Command {
+	return c.Watchable(&cobra.Command{
+		Use:   "status [NAME]",
+		Short: "Show what the connectors are doing",
+		Long: `Show the state of each connector and its tables. It needs access only to the brokers,
+because connectors report to the topic ` + system.StatusTopic() + ` every five seconds.
+
+With a NAME, it fails unless that connector and all its tables are working.`,
+		Example: fmt.Sprintf("  moldau %s status\n  moldau %[1]s status shop -o json", system),
+		Args:    command.ArgsBetween(0, 1),
+		RunE: c.WithClient(func(ctx context.Context, cl *command.Client, args []string) error {
+			connectors, err := cl.Admin.ListConnectors(ctx, system, c.Now())
+			if err != nil {
+				return err
+			}
+			if len(args) == 0 {
+				return printConnectors(c, connectors)
+			}
+			connectors = slices.DeleteFunc(connectors, func(s admin.ConnectorStatus) bool { return s.Name != args[0] })
+			if len(connectors) == 0 {
+				return UnknownNameError(system, args[0])
+			}
+			if err := printConnectors(c, connectors); err != nil {
+				return err
+			}
+			for _, s := range connectors {
+				if !s.IsWorking() {
+					return fmt.Errorf("the %s %s is not working", s.Kind, s.Name)
+				}
+			}
+			return nil
+		}),
+	})
+}
+
+// UnknownNameError returns the error for a name under which no connector has reported.
+func UnknownNameError(system admin.ConnectorSystem, name string) error {
+	return &admin.Error{
+		Message: fmt.Sprintf("no connector named %q has reported", name),
+		Hint:    fmt.Sprintf("list connectors with: moldau %s status", system),
+	}
+}
+
+func printConnectors(c *command.CLI, connectors []admin.ConnectorStatus) error {
+	return c.PrintWithSuggestedCommands(connectors, func(w io.Writer) {
+		if len(connectors) == 0 {
+			fmt.Fprintln(w, "no connectors")
+		}
+		for i, s := range connectors {
+			if i > 0 {
+				fmt.Fprintln(w)
+			}
+			writeConnector(w, s, c.Now())
+		}
+	})
+}
+
+func writeConnector(w io.Writer, s admin.ConnectorStatus, now time.Time) {
+	age := max(now.Sub(s.Time), 0).Round(time.Second)
+	fields := []string{
+		"Connector", fmt.Sprintf("%s (%s)", s.Name, s.Kind),
+		"State", fmt.Sprintf("%s, reported %v ago by %s", s.State, age, s.Host),
+		"Location", s.Database,
+		"Copies", command.FormatOptional(s.Copies), // the processes that run the connector, of which one is active
+	}
+	if s.Kind == admin.ConnectorSource {
+		fields = append(fields, "Position", command.OrDash(s.Position), "Retained WAL",
+			command.FormatOptionalBytes(s.RetainedWALBytes))
+	}
+	if s.Error != "" {
+		fields = append(fields, "Error", s.Error, "Hint", command.OrDash(s.Hint))
+	}
+	command.WriteFields(w, fields...)
+	var rows [][]string
+	for _, t := range s.Tables {
+		count := humanize.Count(t.Rows)
+		if t.RowsEstimate > 0 {
+			count += " of about " + humanize.Count(t.RowsEstimate)
+		}
+		if t.SecondsLeft > 0 {
+			count += fmt.Sprintf(", %v left", time.Duration(t.SecondsLeft)*time.Second)
+		}
+		note := cmp.Or(t.Error, t.Warning)
+		if note == "" && t.DeadLetters > 0 {
+			note = humanize.Plural(t.DeadLetters, "dead letter")
+		}
+		rows = append(rows,
+			[]string{t.Table, t.Topic, t.State, count, command.FormatOptional(t.Lag), command.OrDash(note)})
+	}
+	if len(rows) > 0 {
+		command.WriteTable(w, []string{"TABLE", "TOPIC", "STATE", "ROWS", "LAG", "NOTE"}, rows)
+	}
+}
+
+// NewForget returns the subcommand forget. whatStays is the sentence of its help on what it keeps.
+func NewForget(c *command.CLI, system admin.ConnectorSystem, whatStays string) *cobra.Command {
+	return &cobra.Command{
+		Use:     "forget NAME",
+		Short:   "Remove a retired connector from the status",
+		Long:    "Remove the last report of a connector that no longer runs.\n" + whatStays,
+		Example: fmt.Sprintf("  moldau %s forget reports", system),
+		Args:    command.ArgsBetween(1, 1),
+		RunE: c.WithClient(func(ctx context.Context, cl *command.Client, args []string) error {
+			connectors, err := cl.Admin.ListConnectors(ctx, system, c.Now())
+			if err != nil {
+				return err
+			}
+			connectors = slices.DeleteFunc(connectors, func(s admin.ConnectorStatus) bool { return s.Name != args[0] })
+			if len(connectors) == 0 {
+				return UnknownNameError(system, args[0])
+			}
+			for _, s := range connectors {
+				if err := cl.Admin.ForgetConnector(ctx, system, s.Kind, s.Name); err != nil {
+					return err
+				}
+			}
+			return c.Print(connectors, func(w io.Writer) { fmt.Fprintf(w, "forgot %s\n", args[0]) })
+		}),
+	}
+}

@@ -1,0 +1,224 @@
+// Package group has the commands for the state of applications: group, txn and streams.
+package group
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/cli/command"
+	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/queue"
+	"github.com/moldau/moldau/internal/kit/humanize"
+)
+
+// New returns the command `moldau group`.
+func New(c *command.CLI) *cobra.Command {
+	return command.NewParent("group", "Manage consumer groups and share groups, and their offsets", `  moldau group list
+  moldau group describe billing
+  moldau group seek billing --to @-1h --topic orders --dry-run`,
+		// watchable adds --watch and --interval, which repeat a command.
+		c.Watchable(newGroupList(c)), c.Watchable(newGroupDescribe(c)), c.Watchable(newGroupJournal(c)),
+		newGroupOffsets(c), newGroupSeek(c), newGroupDelete(c))
+}
+
+func newGroupList(c *command.CLI) *cobra.Command {
+	var states, types []string
+	var selected command.Selection // the arguments: names or, with --regex, patterns
+	cmd := &cobra.Command{
+		Use:   "list [NAME...]",
+		Short: "List consumer groups and share groups with their lag",
+		Long: `List all groups, or those of the named ones that exist.
+
+LAG is the number of records that are waiting in the partitions for which the group has committed
+offsets. It is a dash if the group has none, or if a broker has not reported them.
+
+With --regex, each argument is a regular expression (RE2) that must match a whole name.`,
+		Example: `  moldau group list
+  moldau group list --regex 'billing-.*' --watch
+  moldau group list --type consumer
+  moldau group list --state Empty -o json`,
+		ValidArgsFunction: c.CompleteGroups,
+		PreRunE:           func(_ *cobra.Command, args []string) error { return selected.Parse(args) },
+		RunE: c.WithClient(func(ctx context.Context, cl *command.Client, _ []string) error {
+			groups, listErr := cl.Admin.ListGroups(ctx, states, types)
+			if !admin.IsUsableList(listErr) {
+				// Translate rewords a Kafka or network error for the user.
+				return admin.Translate(listErr)
+			}
+			groups = slices.DeleteFunc(groups, func(g admin.GroupSummary) bool { return !selected.Matches(g.Name) })
+			// MeasureGroups adds each group's lag.
+			measured := cl.Admin.MeasureGroups(ctx, groups)
+			return errors.Join(c.Print(measured, func(w io.Writer) { writeGroupList(w, measured) }), listErr)
+		}),
+	}
+	cmd.Flags().Var(command.NewEnumListFlag(&states, "Empty", "Stable", "PreparingRebalance",
+		"CompletingRebalance", "Assigning", "Reconciling", "Dead"), "state",
+		"filter by state: Empty, Stable, PreparingRebalance, CompletingRebalance (classic groups), "+
+			"Assigning, Reconciling (consumer groups), Dead")
+	cmd.Flags().Var(command.NewEnumListFlag(&types, "classic", "consumer", "share", "streams"), "type",
+		"filter by group type: classic, consumer, share, streams")
+	selected.AddFlag(cmd)
+	return cmd
+}
+
+func writeGroupList(w io.Writer, groups []admin.MeasuredGroup) {
+	if len(groups) == 0 {
+		fmt.Fprintln(w, "no groups")
+		return
+	}
+	var rows [][]string
+	for _, g := range groups {
+		// Records that were deleted before the group read them are no lag, but are noted beside it.
+		lag := command.FormatOptional(g.LagRecords) + formatDeletedUnread(g.DeletedUnread)
+		rows = append(rows, []string{
+			g.Name, g.State, command.OrDash(g.Type), command.OrDash(g.ProtocolType), strconv.Itoa(int(g.Coordinator)),
+			lag,
+		})
+	}
+	command.WriteTable(w, []string{"GROUP", "STATE", "TYPE", "PROTOCOL", "COORDINATOR", "LAG"}, rows)
+}
+
+// groupDeleteOptions are the flags of `group delete`.
+type groupDeleteOptions struct {
+	groups           command.Selection    // the arguments: names or, with --regex, patterns
+	yes              command.Confirmation // --yes, which skips the question before the deletion
+	topics           []string
+	dryRun, ifExists bool
+}
+
+func newGroupDelete(c *command.CLI) *cobra.Command {
+	var o groupDeleteOptions
+	cmd := &cobra.Command{
+		Use:   "delete NAME...",
+		Short: "Delete empty groups, or their committed offsets for specific topics",
+		Long: `Delete groups without members, or their committed offsets for specific topics.
+
+With --regex, each argument is a regular expression (RE2) that must match a whole name.
+The command then lists the groups and asks before it deletes anything. A pattern leaves
+out queues, because their records may be unfinished; use moldau queue delete for those.`,
+		Example: `  moldau group delete billing
+  moldau group delete billing --topic orders
+  moldau group delete --regex 'console-consumer-.*' --yes`,
+		Args:              command.ArgsBetween(1, command.UnlimitedArgs),
+		ValidArgsFunction: c.CompleteGroups,
+		PreRunE:           func(_ *cobra.Command, args []string) error { return o.groups.Parse(args) },
+		RunE: c.WithClient(func(ctx context.Context, cl *command.Client, _ []string) error {
+			return runGroupDelete(ctx, c, cl, o)
+		}),
+	}
+	cmd.Flags().StringSliceVar(&o.topics, "topic", nil,
+		"delete only the committed offsets for these topics and keep the group")
+	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "list the groups and delete nothing")
+	cmd.Flags().BoolVar(&o.ifExists, "if-exists", false, "do not fail if a group does not exist, or none matches")
+	o.groups.AddFlag(cmd)
+	o.yes.AddFlag(cmd)
+	return cmd
+}
+
+func runGroupDelete(ctx context.Context, c *command.CLI, cl *command.Client, o groupDeleteOptions) error {
+	names := o.groups.Args
+	if o.groups.IsRegex || o.ifExists || o.dryRun {
+		var err error
+		if names, err = deletableGroups(ctx, c, cl, &o.groups); err != nil {
+			return err
+		}
+	}
+	switch {
+	case len(names) == 0 && !o.ifExists:
+		return o.groups.NoMatch("group")
+	// With --topic, these are the groups whose offsets would be deleted.
+	case o.dryRun && !o.ifExists:
+		return errors.Join(c.PrintDryRun("deleted", names, command.ListNames(names)),
+			o.groups.CheckNamesExist("group", names))
+	case o.dryRun:
+		return c.PrintDryRun("deleted", names, command.ListNames(names))
+	case len(names) == 0:
+		return c.Print(names, func(io.Writer) {})
+	case o.groups.IsRegex:
+		action := "delete the committed offsets of " + humanize.Plural(int64(len(names)), "group")
+		if err := c.AskToProceed(ctx, o.yes, action, command.ListNames(names)); err != nil {
+			return err
+		}
+	}
+	if len(o.topics) > 0 {
+		return deleteOffsets(ctx, c, cl, names, o.topics)
+	}
+	return deleteGroups(ctx, c, cl, names)
+}
+
+// deletableGroups returns the existing groups that s selects. A queue consists of a share group and
+// a group for redriving its dead letters. If a pattern matches either, it is reported and left out.
+func deletableGroups(ctx context.Context, c *command.CLI, cl *command.Client, s *command.Selection) ([]string, error) {
+	if !s.IsRegex {
+		return existingGroups(ctx, cl, s.Args)
+	}
+	groups, err := cl.Admin.ListGroups(ctx, nil /* states */, nil /* types */)
+	if err != nil {
+		return nil, admin.Translate(err)
+	}
+	names := []string{}
+	for _, g := range groups {
+		switch {
+		case !s.Matches(g.Name):
+		case queue.OwnsGroup(g):
+			fmt.Fprintf(c.Stderr, "left out %s, which belongs to a queue; see %s\n",
+				command.Printable(g.Name), c.AddFlagsToSuggestions("moldau queue delete"))
+		default:
+			names = append(names, g.Name)
+		}
+	}
+	slices.Sort(names)
+	return names, nil
+}
+
+// existingGroups returns those of the names that belong to a group, sorted.
+func existingGroups(ctx context.Context, cl *command.Client, names []string) ([]string, error) {
+	existing := []string{}
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
+		g, err := cl.Admin.FindGroup(ctx, name)
+		if err != nil {
+			return nil, err
+		}
+		if g != nil {
+			existing = append(existing, name)
+		}
+	}
+	return existing, nil
+}
+
+func deleteGroups(ctx context.Context, c *command.CLI, cl *command.Client, names []string) error {
+	deleted, err := cl.Admin.DeleteGroups(ctx, names)
+	if deleted == nil {
+		return err
+	}
+	printErr := c.Print(deleted, func(w io.Writer) {
+		for _, name := range deleted {
+			fmt.Fprintln(w, command.Printable(name), "deleted")
+		}
+	})
+	return errors.Join(err, printErr)
+}
+
+// deleteOffsets deletes the groups' committed offsets for the given topics.
+func deleteOffsets(ctx context.Context, c *command.CLI, cl *command.Client, groups, topics []string) error {
+	var errs []error
+	deleted := []admin.GroupOffset{}
+	for _, name := range groups {
+		offsets, err := cl.Admin.DeleteOffsets(ctx, name, topics)
+		deleted = append(deleted, offsets...)
+		errs = append(errs, err)
+	}
+	err := c.Print(deleted, func(w io.Writer) {
+		for _, o := range deleted {
+			fmt.Fprintf(w, "%s: deleted offset %d of %s-%d\n", command.Printable(o.Group), o.Offset, o.Topic,
+				o.Partition)
+		}
+	})
+	return errors.Join(append(errs, err)...)
+}

@@ -1,0 +1,250 @@
+package mirror
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/cli/command"
+	"github.com/moldau/moldau/internal/kit/humanize"
+	"github.com/moldau/moldau/internal/proto/mirrorctl"
+	"github.com/moldau/moldau/internal/proto/staterecord"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// A mirror copies topics and group offsets from another cluster, the source. A promoted topic is no
+// longer copied, and is writable.
+
+func newMirrorList(c *command.CLI) *cobra.Command {
+	// watchable adds --watch and --interval, which repeat a command.
+	return c.Watchable(&cobra.Command{
+		Use:     "list",
+		Short:   "List mirrors with their lag",
+		Example: "  moldau mirror list",
+		Args:    command.ArgsBetween(0, 0),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			reports, err := sendToMirror(cmd.Context(), c, mirrorctl.Command{Action: mirrorctl.Describe})
+			if err != nil {
+				return err
+			}
+			var rows [][]string
+			for _, r := range reports {
+				problems := len(r.Problems) + len(r.Warnings) + len(troubledPartitions(r)) + len(recreatedTopics(r))
+				rows = append(rows, []string{
+					r.Name,
+					command.Printable(r.SourceClusterID),
+					strconv.Itoa(len(r.Topics)),
+					strconv.Itoa(countInState(r, staterecord.Promoted)),
+					humanize.Count(r.LagRecords),
+					formatMirrorLag(r.LagSeconds),
+					strconv.Itoa(problems),
+				})
+			}
+			header := []string{"NAME", "SOURCE", "TOPICS", "PROMOTED", "LAG", "BEHIND", "PROBLEMS"}
+			return c.Print(reports, func(w io.Writer) { command.WriteTable(w, header, rows) })
+		},
+	})
+}
+
+func newMirrorStatus(c *command.CLI) *cobra.Command {
+	var showsAll bool
+	cmd := &cobra.Command{
+		Use:   "status NAME",
+		Short: "Show the lag and the problems of a mirror",
+		Long: `Show each topic's lag in records and seconds, the partitions that have stopped or failed, what
+else cannot be copied, and what differs from the source. LAG is as of the last contact with the
+source. BEHIND is the time since the copy was last known to be complete, and grows while the
+source is unreachable.`,
+		Example: `  moldau mirror status prod --watch
+  moldau mirror status prod --partitions`,
+		Args: command.ArgsBetween(1, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			command := mirrorctl.Command{Action: mirrorctl.Describe, Mirror: args[0]}
+			return printMirror(cmd.Context(), c, command, func(w io.Writer, r mirrorctl.Report) {
+				writeMirrorStatus(c, w, r, showsAll)
+			})
+		},
+	}
+	cmd.Flags().BoolVar(&showsAll, "partitions", false, "list all partitions, not only those with a problem")
+	return c.Watchable(cmd)
+}
+
+func writeMirrorStatus(c *command.CLI, w io.Writer, r mirrorctl.Report, showsAll bool) {
+	schemas := "not copied"
+	if r.CopiesSchemas {
+		schemas = "copied with their IDs"
+	} else if r.LastSync.IsZero() {
+		schemas = "unknown"
+	}
+	command.WriteFields(w,
+		"mirror", r.Name,
+		"source", command.Printable(r.SourceClusterID),
+		"topics", command.Printable(strings.Join(r.TopicPatterns, " ")),
+		"groups", fmt.Sprintf("%s (%d copied)", command.Printable(strings.Join(r.GroupPatterns, " ")), len(r.Groups)),
+		"schemas", schemas,
+		"last sync", formatLastSync(c, r),
+		"snapshot", formatSnapshot(r.Snapshot),
+		"lag", humanize.Plural(r.LagRecords, "record")+", "+formatMirrorLag(r.LagSeconds))
+	var rows [][]string
+	var all []wire.MirrorPartitionStatus
+	for _, topic := range r.Topics {
+		all = append(all, topic.Partitions...)
+		state := string(topic.State)
+		lag, behind := "-", "-"
+		if topic.State != staterecord.Promoted && topic.Detached == "" {
+			lag = humanize.Count(topic.LagRecords)
+			behind = formatMirrorLag(topic.LagSeconds)
+		}
+		if slices.ContainsFunc(topic.Partitions, func(p wire.MirrorPartitionStatus) bool { return p.Stopped != "" }) {
+			state = "stopped"
+		}
+		if topic.Detached != "" {
+			state = "detached"
+		}
+		rows = append(rows, []string{topic.Name, state, lag, behind})
+	}
+	fmt.Fprintln(w)
+	command.WriteTable(w, []string{"TOPIC", "STATE", "LAG", "BEHIND"}, rows)
+	if !showsAll {
+		all = troubledPartitions(r)
+	}
+	if len(all) > 0 {
+		fmt.Fprintln(w)
+		writeMirrorPartitions(w, all)
+	}
+	WriteFindings(w, r)
+}
+
+// formatSnapshot describes the mirror's snapshot: the offsets to which a failover returns so that
+// no transaction is copied only in part.
+func formatSnapshot(s mirrorctl.SnapshotReport) string {
+	text := "none, so a failover may split transactions"
+	if !s.TakenAt.IsZero() {
+		text = s.TakenAt.Format(time.RFC3339)
+	}
+	switch {
+	case s.Damage != "":
+		return text + "; the failover to it was not consistent: " + command.Printable(s.Damage)
+	case s.FailedOver:
+		return text + "; failed over to it"
+	case s.Problem != "":
+		return text + "; no new one: " + command.Printable(s.Problem)
+	}
+	return text
+}
+
+func formatLastSync(c *command.CLI, r mirrorctl.Report) string {
+	if r.LastSync.IsZero() {
+		return "unknown"
+	}
+	return max(c.Now().Sub(r.LastSync), 0).Round(time.Second).String() + " ago"
+}
+
+func writeMirrorPartitions(w io.Writer, partitions []wire.MirrorPartitionStatus) {
+	var rows [][]string
+	for _, p := range partitions {
+		sourceEnd, lag := "unknown", "unknown"
+		// The end offset in the source is negative until it is known.
+		if p.SourceEnd >= 0 {
+			sourceEnd = fmt.Sprint(p.SourceEnd)
+			lag = humanize.Count(p.LagRecords)
+		}
+		rows = append(rows, []string{
+			p.Topic,
+			fmt.Sprint(p.Partition),
+			fmt.Sprint(p.HighWatermark),
+			sourceEnd,
+			lag,
+			formatMirrorLag(p.LagSeconds),
+			cmp.Or(command.Printable(partitionProblem(p)), "-"),
+		})
+	}
+	command.WriteTable(w, []string{"TOPIC", "PARTITION", "END", "SOURCE-END", "LAG", "BEHIND", "PROBLEM"}, rows)
+}
+
+func partitionProblem(p wire.MirrorPartitionStatus) string {
+	var parts []string
+	if p.Stopped != "" {
+		parts = append(parts, "stopped: "+p.Stopped)
+	} else if p.Problem != "" {
+		parts = append(parts, p.Problem)
+	}
+	for _, skipped := range p.Skipped {
+		parts = append(parts, fmt.Sprintf("the source deleted the offsets %s before they were copied", skipped))
+	}
+	return strings.Join(parts, "; ")
+}
+
+func troubledPartitions(r mirrorctl.Report) (troubled []wire.MirrorPartitionStatus) {
+	for _, topic := range r.Topics {
+		for _, p := range topic.Partitions {
+			isOldCopy := topic.Detached != "" && p.Stopped != "" // one that the source's ACLs hide keeps failing
+			if !isOldCopy && partitionProblem(p) != "" {
+				troubled = append(troubled, p)
+			}
+		}
+	}
+	return troubled
+}
+
+// WriteFindings writes the problems (what cannot be copied) and the warnings (what clients
+// have done in the source since a promotion), after the differences.
+func WriteFindings(w io.Writer, r mirrorctl.Report) {
+	writeDetachedTopics(w, r)
+	writeMirrorDifferences(w, r)
+	for _, problem := range r.Problems {
+		fmt.Fprintln(w, "problem:", command.Printable(problem))
+	}
+	for _, warning := range r.Warnings {
+		fmt.Fprintln(w, "warning:", command.Printable(warning))
+	}
+}
+
+// writeDetachedTopics names the topics that no longer follow the source, with what to do about each.
+func writeDetachedTopics(w io.Writer, r mirrorctl.Report) {
+	for _, topic := range r.Topics {
+		if topic.Detached == "" {
+			continue
+		}
+		advice := "its old copy stays read-only until you run: moldau topic delete"
+		switch {
+		case topic.State == staterecord.Promoted:
+			advice = "its old records are writable now; if clients must not see them, run: moldau topic delete"
+		case topic.Recreated:
+			advice = "the new one is not copied until you drop the old copy: moldau mirror resync " + r.Name
+		}
+		fmt.Fprintf(w, "topic %s: %s; %s %[1]s\n", topic.Name, command.Printable(topic.Detached), advice)
+	}
+}
+
+func recreatedTopics(r mirrorctl.Report) (names []string) {
+	for _, topic := range r.Topics {
+		if topic.Recreated {
+			names = append(names, topic.Name)
+		}
+	}
+	return names
+}
+
+func writeMirrorDifferences(w io.Writer, r mirrorctl.Report) {
+	for _, difference := range r.Differences {
+		fmt.Fprintln(w, "differs:", command.Printable(difference))
+	}
+}
+
+func countInState(r mirrorctl.Report, state staterecord.MirrorState) (n int) {
+	for _, topic := range r.Topics {
+		if topic.State == state {
+			n++
+		}
+	}
+	return n
+}
+
+func formatMirrorLag(seconds float64) string { return fmt.Sprintf("%.1f s", seconds) }

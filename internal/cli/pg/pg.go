@@ -1,0 +1,92 @@
+// Package pg has the commands of `moldau pg`.
+package pg
+
+import (
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/cli/command"
+	cliconnector "github.com/moldau/moldau/internal/cli/connector"
+	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/connector/postgres"
+)
+
+// New returns the command `moldau pg`.
+func New(c *command.CLI) *cobra.Command {
+	return command.NewParent("pg", "Copy PostgreSQL tables to topics and topics to tables, exactly once",
+		`  moldau pg source shop --dsn-file shop.dsn --tables public.orders,public.customers
+  moldau pg sink reports --dsn-file reports.dsn --topics revenue
+  moldau pg status`,
+		newPostgresSource(c),
+		newPostgresSink(c),
+		newPostgresResync(c),
+		cliconnector.NewStatus(c, admin.Postgres),
+		cliconnector.NewForget(c, admin.Postgres, "Its topics, its position and everything in the database stay.\n"+
+			"The replication slot of a source retains WAL until you drop it."),
+	)
+}
+
+// connectorFlags are the flags that both connectors have.
+type connectorFlags struct {
+	dsnFile        string
+	check          bool
+	metricsAddress string
+}
+
+func (f *connectorFlags) add(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	flags.StringVar(&f.dsnFile, "dsn-file", "",
+		"file with the connection string, such as postgres://user:password@host/db")
+	flags.BoolVar(&f.check, "check", false, "only test the preconditions, and print the SQL that fixes each")
+	flags.StringVar(&f.metricsAddress, "metrics-address", "", "host:port on which to serve /metrics (default: none)")
+}
+
+// newRunner checks a connector's settings without connecting. It logs to standard error.
+func newRunner(c *command.CLI, kind admin.ConnectorKind, name string, flags connectorFlags) (*postgres.Runner, error) {
+	runner, err := cliconnector.NewRunner(c, admin.Postgres, kind, name)
+	if err != nil {
+		return nil, err
+	}
+	if flags.dsnFile == "" {
+		return nil, command.Usagef("--dsn-file is required")
+	}
+	database, err := postgres.OpenDatabase(flags.dsnFile)
+	if err != nil {
+		return nil, err
+	}
+	runner.Location = database.String()
+	runner.IsPermanent = postgres.IsPermanent
+	runner.MetricsAddress = flags.metricsAddress
+	return &postgres.Runner{Runner: runner, Database: database}, nil
+}
+
+// printFindings prints the result of --check, and fails unless all findings are warnings. The text is
+// an SQL script, with the problems as comments.
+func printFindings(c *command.CLI, findings postgres.Findings) error {
+	err := c.Print(append(postgres.Findings{}, findings...), func(w io.Writer) {
+		for _, f := range findings {
+			level := "problem"
+			if f.IsWarning {
+				level = "warning"
+			}
+			fmt.Fprintf(w, "-- %s: %s\n", level, command.Printable(f.Problem))
+			if f.Remedy != "" {
+				fmt.Fprintf(w, "-- %s\n", command.Printable(f.Remedy))
+			}
+			if f.SQL != "" {
+				fmt.Fprintln(w, f.SQL)
+			}
+			fmt.Fprintln(w)
+		}
+		if findings.Err() == nil {
+			fmt.Fprintln(w, "-- all preconditions hold")
+		}
+	})
+	if err == nil && findings.Err() != nil {
+		return errors.New("some preconditions do not hold; fix the problems above")
+	}
+	return err
+}

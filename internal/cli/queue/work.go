@@ -1,0 +1,178 @@
+package queue
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os/exec"
+	"path/filepath"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/cli/command"
+	"github.com/moldau/moldau/internal/client/queue"
+	"github.com/moldau/moldau/internal/client/queue/worker"
+	"github.com/moldau/moldau/internal/kit/humanize"
+)
+
+// exitDataError is EX_DATAERR of sysexits.h.
+const exitDataError = 65
+
+// concurrencyMax is half of the share sessions that a broker allows by default.
+const concurrencyMax = 1000
+
+// countDelayedTimeout limits how long an unavailable broker can hold up the summary.
+const countDelayedTimeout = 5 * time.Second
+
+func newQueueWork(c *command.CLI) *cobra.Command {
+	var options worker.Options
+	var timeout time.Duration
+	cmd := &cobra.Command{
+		Use:   "work NAME -- COMMAND [ARG...]",
+		Short: "Run a command for each record of a queue",
+		Long: `Runs COMMAND once per delivery, with the record's value on standard input, and renews
+the record's lock while it runs. Its exit status decides what happens to the record:
+
+  0         accepted
+  65        rejected: it becomes a dead letter at once (see --reject-status)
+  126, 127  the command could not be run: the record stays in the queue, and work fails
+  other     released: it is delivered again after the backoff, or is dead after its last attempt
+
+The environment has MOLDAU_QUEUE, and MOLDAU_RECORD_ followed by TOPIC, PARTITION,
+OFFSET, TIMESTAMP (Unix milliseconds), ATTEMPT, KEY, KEY_BASE64 and HEADERS (JSON).
+
+On SIGINT or SIGTERM, work takes no more records and lets the running commands finish.`,
+		Example: `  moldau queue work emails -- ./send-email
+  moldau queue work thumbnails --concurrency 8 --command-timeout 2m -- python3 resize.py
+  moldau queue work emails --idle 5s -- cat`,
+		Args:              command.ArgsBetween(2, command.UnlimitedArgs),
+		ValidArgsFunction: completeQueues(c),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if cmd.ArgsLenAtDash() != 1 {
+				return command.Usagef("expected NAME -- COMMAND [ARG...]")
+			}
+			options.Queue = args[0]
+			options.Command = args[1:]
+			options.Timeout = ifGiven(cmd, "command-timeout", timeout)
+			if err := checkWorkFlags(cmd, options); err != nil {
+				return err
+			}
+			return work(cmd.Context(), c, options)
+		},
+	}
+	flags := cmd.Flags()
+	flags.SortFlags = false
+	flags.IntVarP(&options.Concurrency, "concurrency", "j", 1, "number of commands that run at once")
+	flags.DurationVar(&timeout, "command-timeout", 0,
+		"stop a command after this time, and release its record; 0 for no limit (default: the queue's lock duration)")
+	flags.IntSliceVar(&options.RejectStatuses, "reject-status", []int{exitDataError},
+		"exit statuses that make the record a dead letter at once")
+	flags.DurationVar(&options.Grace, "grace", 25*time.Second,
+		"time that running commands have to finish after a signal")
+	flags.Int64Var(&options.Max, "max", 0, "exit after this many deliveries (default: no limit)")
+	flags.DurationVar(&options.Idle, "idle", 0, "exit once no record has been ready for this long (default: never)")
+	flags.StringSliceVar(&options.Topics, "topic", nil, "topics to consume (default: those of the queue)")
+	return cmd
+}
+
+func checkWorkFlags(cmd *cobra.Command, o worker.Options) error {
+	switch {
+	case o.Concurrency < 1 || o.Concurrency > concurrencyMax:
+		return command.Usagef("--concurrency must be between 1 and %d", concurrencyMax)
+	case cmd.Flags().Changed("max") && o.Max < 1:
+		return command.Usagef("--max must be at least 1")
+	case min(o.Grace, o.Idle) < 0, o.Timeout != nil && *o.Timeout < 0:
+		return command.Usagef("--command-timeout, --grace and --idle must not be negative")
+	}
+	for _, status := range o.RejectStatuses {
+		if status < 1 || status > 255 || worker.CannotRun(status) {
+			return command.Usagef("--reject-status must be between 1 and 255, and not 126 or 127")
+		}
+	}
+	return nil
+}
+
+func work(ctx context.Context, c *command.CLI, options worker.Options) (err error) {
+	if _, err := exec.LookPath(options.Command[0]); errors.Is(err, exec.ErrDot) {
+		return command.Usagef("the command is in the current directory; write .%c%s", filepath.Separator,
+			options.Command[0])
+	} else if err != nil {
+		return fmt.Errorf("cannot run the command: %w", err)
+	}
+	options.Topics, err = topicsToWork(ctx, c, options)
+	if err != nil {
+		return err
+	}
+	options.Env = c.Env
+	options.Stdout = c.Stdout
+	options.Stderr = c.Stderr
+	if c.Output == "json" {
+		options.Stdout = c.Stderr // standard output has only the result
+	}
+	options.Connect = func(ctx context.Context, warnings io.Writer, opts ...kgo.Opt) (*kgo.Client, error) {
+		// The hook reports unreachable brokers on the writer that the worker has chosen.
+		cl, err := c.ConnectQuietly(ctx, append(opts, command.WarnOfUnreachableBrokers(warnings))...)
+		if err != nil {
+			return nil, err
+		}
+		return cl.Client, nil
+	}
+	var result workResult
+	result.Result, err = worker.Run(ctx, options)
+	if err == nil {
+		result.Delayed = countDelayed(ctx, c, options.Queue)
+	}
+	if c.Output == "json" {
+		return errors.Join(c.Print(result, nil /* text */), err)
+	}
+	summary := fmt.Sprintf("%s accepted, %s released, %s rejected",
+		humanize.Count(result.Accepted), humanize.Count(result.Released), humanize.Count(result.Rejected))
+	if result.Exhausted > 0 {
+		summary += fmt.Sprintf(", %s dead after the last attempt", humanize.Count(result.Exhausted))
+	}
+	if result.Unconfirmed > 0 {
+		summary += fmt.Sprintf(", %s unconfirmed and possibly delivered again", humanize.Count(result.Unconfirmed))
+	}
+	if result.Delayed > 0 {
+		summary += fmt.Sprintf("; the queue still has %s, to be delivered later",
+			humanize.Plural(result.Delayed, "delayed record"))
+	}
+	fmt.Fprintf(c.Stderr, "%s: %s\n", options.Queue, summary)
+	return err
+}
+
+type workResult struct {
+	worker.Result
+	// Delayed is the number of records that remain in the queue but are not ready, as in a backoff.
+	Delayed int64 `json:"delayed,omitempty"`
+}
+
+// countDelayed returns the number of delayed records in a queue. It returns 0 if they cannot be counted,
+// as after a signal or without the permission, because that is no failure of the work.
+func countDelayed(ctx context.Context, c *command.CLI, name string) int64 {
+	ctx, cancel := context.WithTimeout(ctx, countDelayedTimeout)
+	defer cancel()
+	cl, err := c.ConnectQuietly(ctx)
+	if err != nil {
+		return 0
+	}
+	defer cl.Close()
+	// The count of dead letters is not needed, so it gets as little time as possible.
+	q, err := queue.Describe(ctx, cl.Admin, name, c.Now(), 0 /* deadLetterBudget */)
+	if err != nil {
+		return 0
+	}
+	return q.Delayed
+}
+
+func topicsToWork(ctx context.Context, c *command.CLI, options worker.Options) ([]string, error) {
+	cl, err := c.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer cl.Close()
+	return queue.TopicsToConsume(ctx, cl.Admin, options.Queue, options.Topics)
+}

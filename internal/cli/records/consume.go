@@ -1,0 +1,436 @@
+package records
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/cli/command"
+	"github.com/moldau/moldau/internal/client/admin"
+)
+
+// consumeOptions are the flags of `consume`.
+type consumeOptions struct {
+	from, until string
+	partitions  []string
+	max         int64
+	output      outputOptions // the flags that filter, decode and format records
+	isolation   string
+	group       string
+	topics      command.Selection // the arguments: names, or with --regex patterns
+}
+
+// NewConsume returns the command `moldau consume`.
+func NewConsume(c *command.CLI) *cobra.Command {
+	var o consumeOptions
+	cmd := &cobra.Command{
+		Use:   "consume TOPIC...",
+		Short: "Consume records from topics and print them",
+		Long: `Consume records from topics and print them. The command waits for new records
+until it is interrupted or reaches --until or --max.
+
+--from and --until select a position in each partition:
+  start, end             the start or end of the partition
+  42                     an offset
+  -10, +10               10 before the end, or 10 after the start
+  @2026-01-01, @2026-01-01T15:04:05Z, @1767225600000
+                         the first record at or after a time
+  @-1h, @-7d             the same, relative to now
+
+--until end stops at the end offsets as of the start of the command. If a
+partition is corrupt before --until, the command reports it and exits with 1.
+
+With --group, the command joins a consumer group and commits the offsets of the
+records it has printed. --from then applies only to partitions without a
+committed offset, --until applies only to the partitions assigned to this member,
+and --partition is not allowed. Records written to a pipe count as printed even
+if they are never read, so limit the output with --max rather than head.
+
+Timestamps of 2^57 ms (4.5 million years) or more, such as nanoseconds written by
+mistake, are printed incorrectly. 'moldau log dump' shows the stored value.
+
+` + command.PatternHelp + `
+Without --until, the command also reads topics that are created later.
+
+` + outputHelp + `
+
+--format accepts these verbs:
+` + formatHelp,
+		Example: `  moldau consume orders
+  moldau consume orders --from -10 -f '%t %p %o %k %v\n'
+  moldau consume orders --from @-1h --until end -o json
+  moldau consume orders --decode -o json --filter '.value.total > 100 and .headers.region == "eu"'
+  moldau consume orders --partition 0,2-4 --from end --max 100
+  moldau consume --regex 'orders-.*' -f '%t %v\n'
+  moldau consume orders --group billing
+  moldau consume orders --group billing --until end`,
+		Args:              command.ArgsBetween(1, command.UnlimitedArgs),
+		ValidArgsFunction: c.CompleteTopics,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			o.output.hasTemplate = cmd.Flags().Changed("format")
+			if c.Output == "json" && o.output.hasTemplate {
+				return command.Usagef("--format and -o json are mutually exclusive")
+			}
+			if o.output.template == "json" {
+				return command.Usagef(
+					"--format is a template and would print the word json for each record; use -o json")
+			}
+			if o.max < 0 {
+				return command.Usagef("--max must be at least 0 (0 means no limit)")
+			}
+			if o.group == "" && cmd.Flags().Changed("group") {
+				return command.Usagef("--group must not be empty")
+			}
+			if err := o.topics.ParseTopics(args); err != nil {
+				return err
+			}
+			if o.group != "" {
+				return consumeGroup(cmd.Context(), c, o)
+			}
+			return consume(cmd.Context(), c, o)
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar(&o.from, "from", "start", "position to start consuming from")
+	f.StringVar(&o.until, "until", "", "position to stop at, exclusive; by default, wait for new records")
+	f.StringSliceVarP(&o.partitions, "partition", "p", nil, "consume only these partitions, such as 0,2-4")
+	f.Int64VarP(&o.max, "max", "n", 0, "stop after this many records; 0 for no limit")
+	o.output.register(cmd)
+	f.StringVarP(&o.group, "group", "g", "", "join this consumer group and commit the offsets of printed records")
+	f.Var(command.NewEnumFlag(&o.isolation, "read_committed", "read_committed", "read_uncommitted"), "isolation",
+		"isolation level for transactional records")
+	o.topics.AddFlag(cmd)
+	return cmd
+}
+
+// parseUntil parses --until. It returns nil if the flag is empty, which means to consume
+// indefinitely.
+func parseUntil(s string, now time.Time) (until *admin.Position, err error) {
+	if s != "" {
+		until = new(admin.Position)
+		if *until, err = admin.ParsePosition(s, now); err != nil {
+			return nil, command.Usagef("--until: %v", err)
+		}
+	}
+	return until, nil
+}
+
+// directConsumer is the state of `consume` without --group, which assigns partitions directly.
+type directConsumer struct {
+	client        *command.Client
+	selection     command.Selection
+	topics        []string // those that selection has matched last
+	selected      []int32  // from --partition; nil means all, including partitions added later
+	isolation     int8
+	max           int64              // 0 for no limit
+	next          admin.Offsets      // next offset to consume in each partition
+	until         admin.Offsets      // exclusive stop offset of each unfinished partition; nil without --until
+	stoppingAtEnd map[string][]int32 // partitions whose stop offset is the end offset reported by the broker
+	recordOutput                     // prints the records, and counts them in printed
+}
+
+func consume(ctx context.Context, c *command.CLI, o consumeOptions) error {
+	from, err := admin.ParsePosition(o.from, c.Now())
+	if err != nil {
+		return command.Usagef("--from: %v", err)
+	}
+	until, err := parseUntil(o.until, c.Now())
+	if err != nil {
+		return err
+	}
+	selected, err := command.ParsePartitions(o.partitions)
+	if err != nil {
+		return command.Usagef("--partition: %v", err)
+	}
+	write, err := recordWriter(ctx, c, o.output)
+	if err != nil {
+		return err
+	}
+	co := &directConsumer{
+		selection:    o.topics,
+		selected:     selected,
+		max:          o.max,
+		isolation:    admin.ReadUncommitted,
+		recordOutput: recordOutput{out: bufio.NewWriterSize(c.Stdout, 64<<10), write: write},
+	}
+	level := kgo.ReadUncommitted()
+	if o.isolation == "read_committed" {
+		co.isolation = admin.ReadCommitted
+		level = kgo.ReadCommitted()
+	}
+	// Keep control records because they advance the position: a partition may end with one.
+	options := []kgo.Opt{
+		kgo.FetchIsolationLevel(level), kgo.KeepControlRecords(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+	}
+	if until != nil {
+		// The checks of the end offsets are fetches, which queue behind the consumer's long poll.
+		options = append(options, kgo.FetchMaxWait(100*time.Millisecond))
+	}
+	co.client, err = c.Connect(ctx, options...)
+	if err != nil {
+		return ignoreIfInterrupted(ctx, err)
+	}
+	defer co.client.Close()
+	if co.topics, err = topicsToConsume(ctx, c, co.client, o); err != nil {
+		return ignoreIfInterrupted(ctx, err)
+	}
+	if err := co.start(ctx, from, until); err != nil {
+		return ignoreIfInterrupted(ctx, err)
+	}
+	return errors.Join(ignoreIfInterrupted(ctx, co.run(ctx)), co.out.Flush())
+}
+
+// ignoreIfInterrupted returns nil if ctx is done, and err otherwise. An interrupt is the normal way
+// to stop consuming.
+func ignoreIfInterrupted(ctx context.Context, err error) error {
+	if ctx.Err() != nil {
+		return nil
+	}
+	return err
+}
+
+// start resolves the start and stop offsets and starts fetching.
+func (co *directConsumer) start(ctx context.Context, from admin.Position, until *admin.Position) error {
+	partitions, err := co.client.Admin.SelectPartitions(ctx, co.topics, co.selected)
+	if err != nil {
+		return err
+	}
+	bounds, err := co.client.Admin.FetchOffsetBounds(ctx, partitions, co.isolation)
+	if err != nil {
+		return err
+	}
+	if co.next, err = co.client.Admin.ResolvePosition(ctx, from, partitions, bounds); err != nil {
+		return err
+	}
+	if err := bounds.CheckInRange(co.next, "select a partition with --partition, or use --from start"); err != nil {
+		return err
+	}
+	if from.Kind == admin.PositionEnd && from.N > 0 { // such as --from -10
+		if err := co.seekToLastRecords(ctx, from.N, bounds); err != nil {
+			return err
+		}
+	}
+	if until != nil {
+		if co.until, err = co.client.Admin.ResolvePosition(ctx, *until, partitions, bounds); err != nil {
+			return err
+		}
+		// A stop offset that the user has given as a number needs no check at the end of run.
+		if until.Kind != admin.PositionOffset {
+			co.stoppingAtEnd = bounds.PartitionsAtEnd(co.until)
+		}
+	}
+	for topic, partitions := range co.next {
+		for p, at := range partitions {
+			co.advance(topic, p, at) // pauses the partitions that start at their stop offset
+		}
+	}
+	co.client.AddConsumePartitions(co.next.ToConsumeOffsets())
+	return nil
+}
+
+// seekToLastRecords moves the start offset of each partition back until n records remain before the
+// end. Subtracting n is not enough: transaction markers, aborted records and compaction leave
+// offsets without a visible record, and a transactional topic always ends with a marker.
+func (co *directConsumer) seekToLastRecords(ctx context.Context, n int64, bounds admin.OffsetBounds) error {
+	for topic, partitions := range co.next {
+		for p, from := range partitions {
+			start, end := bounds.Start[topic][p], bounds.End[topic][p]
+			// Search ever larger ranges before the end, until one has n visible records.
+			for span := end - from; from > start; span *= 4 {
+				from = max(end-span, start)
+				visible, err := co.client.Admin.VisibleOffsets(ctx, topic, p, from, end, co.isolation)
+				if err != nil {
+					return err
+				}
+				if surplus := int64(len(visible)) - n; surplus >= 0 {
+					from = visible[surplus]
+					break
+				}
+			}
+			partitions[p] = from
+		}
+	}
+	return nil
+}
+
+// run prints records until it reaches --until or --max, an error occurs, or ctx is done.
+func (co *directConsumer) run(ctx context.Context) error {
+	// The consumer periodically checks for new partitions or, with --until, for partitions that
+	// have no visible record left before their stop offset.
+	checkInterval := 10 * time.Second
+	if co.until != nil || co.selection.IsRegex {
+		checkInterval = time.Second
+	}
+	lastCheck := time.Now()
+	for !co.finished() {
+		const pollRecordsMax = 10_000
+		limit := 0 // no limit
+		if co.max > 0 {
+			limit = int(min(co.max-co.printed, pollRecordsMax))
+		}
+		pollCtx, cancel := context.WithTimeout(ctx, checkInterval)
+		fetches := co.client.PollRecords(pollCtx, limit)
+		cancel()
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if err := co.printFetches(fetches); err != nil {
+			return err
+		}
+		if err := co.out.Flush(); err != nil {
+			return err
+		}
+		if time.Since(lastCheck) < checkInterval || co.finished() {
+			continue
+		}
+		lastCheck = time.Now()
+		check := co.addNewPartitions
+		if co.until != nil {
+			check = co.finishExhaustedPartitions
+		} else if co.selection.IsRegex {
+			check = co.followPatterns // also finds created and deleted topics
+		}
+		if err := check(ctx); err != nil {
+			return err
+		}
+	}
+	if co.max > 0 && co.printed >= co.max {
+		return nil
+	}
+	// An end offset may really be the start of a corrupt range, which CheckEnds reports.
+	return co.client.Admin.CheckEnds(ctx, co.stoppingAtEnd)
+}
+
+// finished reports whether --max or every stop offset has been reached.
+func (co *directConsumer) finished() bool {
+	if co.max > 0 && co.printed >= co.max {
+		return true
+	}
+	return co.until != nil && len(co.until) == 0
+}
+
+// printFetches prints the fetched records, in offset order within each partition, and returns the
+// first error.
+func (co *directConsumer) printFetches(fetches kgo.Fetches) error {
+	for it := fetches.RecordIter(); !it.Done(); {
+		r := it.Next()
+		end, bounded := co.until[r.Topic][r.Partition]
+		isPastStop := !bounded || r.Offset >= end // a finished partition is no longer in co.until
+		if co.until != nil && isPastStop {
+			co.advance(r.Topic, r.Partition, r.Offset)
+			continue
+		}
+		if !r.Attrs.IsControl() {
+			if err := co.print(r); err != nil {
+				return err
+			}
+		}
+		co.advance(r.Topic, r.Partition, r.Offset+1)
+	}
+	var firstErr error
+	fetches.EachError(func(topic string, partition int32, err error) {
+		if errors.Is(err, context.DeadlineExceeded) || firstErr != nil {
+			return // a poll timeout is not an error
+		}
+		if co.selection.IsRegex && isDeletedTopic(err) {
+			co.forgetTopic(topic)
+			return
+		}
+		firstErr = fetchError(topic, partition, co.next[topic][partition], err, "--from and --partition")
+	})
+	return firstErr
+}
+
+// fetchError converts a fetch error into an admin.Error. An error that is not a truncation and
+// comes from neither the broker nor the network means that the fetched data is corrupt; skipWith
+// then tells the user how to skip it. offset is negative if it is unknown.
+func fetchError(topic string, partition int32, offset int64, err error, skipWith string) error {
+	if loss := new(kgo.ErrDataLoss); errors.As(err, &loss) {
+		return &admin.Error{
+			Message: fmt.Sprintf("partition %d of %s lost records after it was read up to offset %d",
+				partition, topic, loss.ConsumedTo),
+			Hint: fmt.Sprintf("check the broker logs for an unclean leader election or a power loss; "+
+				"continue at offset %d with %s", loss.ResetTo, skipWith),
+			Err: err,
+		}
+	}
+	err = admin.TranslateError(err, topic, fmt.Sprintf("partition %d", partition))
+	var known *admin.Error
+	if errors.As(err, &known) {
+		return err
+	}
+	where := ""
+	if offset >= 0 {
+		where = fmt.Sprintf(" at offset %d", offset)
+	}
+	return &admin.Error{
+		Message: fmt.Sprintf("partition %d of %s cannot be read%s: %v", partition, topic, where, err),
+		Hint: "skip the corrupt data with " + skipWith + "; to inspect it, stop the broker and run: " +
+			"moldau log verify DIR",
+		Err: err,
+	}
+}
+
+// advance sets the position of a partition and stops fetching it once it reaches its stop offset.
+func (co *directConsumer) advance(topic string, partition int32, offset int64) {
+	co.next.Set(topic, partition, offset)
+	end, bounded := co.until[topic][partition]
+	if !bounded || offset < end {
+		return
+	}
+	delete(co.until[topic], partition)
+	if len(co.until[topic]) == 0 {
+		delete(co.until, topic)
+	}
+	// A pause does not interrupt the fetches of the other partitions.
+	co.client.PauseFetchPartitions(map[string][]int32{topic: {partition}})
+}
+
+// addNewPartitions starts consuming partitions that were added to the topics after the command
+// started.
+func (co *directConsumer) addNewPartitions(ctx context.Context) error {
+	partitions, err := co.client.Admin.SelectPartitions(ctx, co.topics, co.selected)
+	if errors.Is(err, kerr.UnknownTopicOrPartition) {
+		return err // the topic was deleted
+	}
+	if err != nil {
+		return nil //nolint:nilerr // the client keeps trying, and says so
+	}
+	added := make(admin.Offsets)
+	for topic, numbers := range partitions {
+		for _, p := range numbers {
+			if _, known := co.next[topic][p]; !known {
+				added.Set(topic, p, 0)
+				co.next.Set(topic, p, 0)
+			}
+		}
+	}
+	if len(added) > 0 {
+		co.client.AddConsumePartitions(added.ToConsumeOffsets())
+	}
+	return nil
+}
+
+// finishExhaustedPartitions finishes the partitions that have no visible record left before their
+// stop offset. Compaction and aborted transactions can leave a gap at the end of a partition, which
+// the client skips without returning a record.
+func (co *directConsumer) finishExhaustedPartitions(ctx context.Context) error {
+	for topic, partitions := range co.until {
+		for p, end := range partitions {
+			next, err := co.client.Admin.NextRecordOffset(ctx, topic, p, co.next[topic][p], co.isolation)
+			if err != nil {
+				return err
+			}
+			if next >= end {
+				co.advance(topic, p, next)
+			}
+		}
+	}
+	return nil
+}

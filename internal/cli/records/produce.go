@@ -1,0 +1,332 @@
+// Package records has the commands that write and read records: produce, consume and bench.
+package records
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"runtime"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/cli/command"
+	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/recordjson"
+	"github.com/moldau/moldau/internal/proto/partitioning"
+)
+
+// produceOptions are the flags of `produce`.
+type produceOptions struct {
+	key, separator string
+	tombstone      bool
+	json           bool
+	headers        []string
+	partition      int32
+	partitioner    string
+	compression    string
+	acks           string
+	linger         time.Duration
+	maxBatchBytes  int32
+	autoCreate     bool
+	keys, values   encodingFlags // the format and the schema with which to encode them
+}
+
+// NewProduce returns the command `moldau produce`.
+func NewProduce(c *command.CLI) *cobra.Command {
+	var o produceOptions
+	cmd := &cobra.Command{
+		Use:   "produce TOPIC [FILE...]",
+		Short: "Produce records from files or standard input",
+		Long: `Produce one record per line, read from files or from standard input (no FILE, or -).
+With --value-format json or --value-schema, each JSON value is a record, and may span
+several lines, unless --key-separator, --tombstone or --json is given.
+
+With --json, each line is an object with the optional fields key, value, headers,
+partition and timestamp. A value that is not a string is produced as its JSON
+text. The output of 'moldau consume -o json' is valid input. To produce lines
+that are themselves JSON values, omit --json. --partition overrides the partition
+of a line; use -p -1 to copy records to a topic with another number of partitions.
+
+Clients hash keys differently: Java uses murmur2, librdkafka crc32 and Sarama
+fnv1a. By default the command uses the hash that the topic's latest keys fit, or
+murmur2 if they fit none clearly or it may not read them.
+
+` + encodingHelp + `
+
+The command stops at the first line that fails and reports its line number. On
+exit it prints the number of acknowledged records. Unless --timeout is given, it
+waits 40s for an acknowledgement, which outlasts the failure of a host.`,
+		Example: `  echo 'hello' | moldau produce orders
+  moldau produce pageviews access.log --compression zstd
+  moldau produce users --key-separator : users.txt -H origin=import
+  echo '{"id":7,"total":9.50}' | moldau produce orders --value-schema latest
+  echo '{"key":"7","value":{"total":9.5},"headers":{"v":"1"}}' | moldau produce orders --json`,
+		Args:              command.ArgsBetween(1, command.UnlimitedArgs),
+		ValidArgsFunction: completeProduce(c),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return produce(c, cmd, o, args[0], args[1:])
+		},
+	}
+	f := cmd.Flags()
+	f.StringVarP(&o.key, "key", "k", "", "key for all records")
+	f.StringVarP(&o.separator, "key-separator", "K", "",
+		`separator between key and value in each line, such as : or \t`)
+	f.BoolVar(&o.tombstone, "tombstone", false, "produce empty values as null (tombstones)")
+	f.BoolVar(&o.json, "json", false, "parse each line as a JSON record")
+	f.StringArrayVarP(&o.headers, "header", "H", nil, "header for all records as name=value (repeatable)")
+	f.Int32VarP(&o.partition, "partition", "p", anyPartition,
+		"partition to produce to; -1 partitions by key")
+	f.Var(command.NewEnumFlag(&o.partitioner, "auto", "auto", "murmur2", "crc32", "fnv1a", "fnv1amasked"),
+		"partitioner",
+		"hash that chooses the partition of a key")
+	f.VarP(command.NewEnumFlag(&o.compression, "none", "none", "gzip", "snappy", "lz4", "zstd"), "compression",
+		"z", "compression codec")
+	f.Var(command.NewEnumFlag(&o.acks, "all", "all", "1", "0"), "acks",
+		"required acknowledgements: all in-sync replicas, the leader (1) or none (0)")
+	f.DurationVar(&o.linger, "linger", 5*time.Millisecond, "time to wait for more records before sending a batch")
+	f.Int32Var(&o.maxBatchBytes, "max-message-bytes", 1<<20,
+		"maximum size of a batch, and therefore of a record, in bytes")
+	command.AcceptSizeUnits(f.Lookup("max-message-bytes"))
+	f.BoolVar(&o.autoCreate, "auto-create", false, "allow the broker to create the topic if it does not exist")
+	o.keys.register(cmd, "key")
+	o.values.register(cmd, "value")
+	cmd.MarkFlagsMutuallyExclusive("key", "key-separator", "json")
+	return cmd
+}
+
+func completeProduce(c *command.CLI) cobra.CompletionFunc {
+	return func(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
+		if len(args) == 0 {
+			return c.CompleteTopics(cmd, args, word)
+		}
+		return nil, cobra.ShellCompDirectiveDefault // files
+	}
+}
+
+// codecs maps the values of --compression to codecs.
+var codecs = map[string]func() kgo.CompressionCodec{
+	"none":   kgo.NoCompression,
+	"gzip":   kgo.GzipCompression,
+	"snappy": kgo.SnappyCompression,
+	"lz4":    kgo.Lz4Compression,
+	"zstd":   kgo.ZstdCompression,
+}
+
+// acksOptions are the client options for an acks flag. Only acks=all can be idempotent (KIP-98).
+func acksOptions(acks string) []kgo.Opt {
+	switch acks {
+	case "1":
+		return []kgo.Opt{kgo.RequiredAcks(kgo.LeaderAck()), kgo.DisableIdempotentWrite()}
+	case "0":
+		return []kgo.Opt{kgo.RequiredAcks(kgo.NoAck()), kgo.DisableIdempotentWrite()}
+	}
+	return []kgo.Opt{kgo.RequiredAcks(kgo.AllISRAcks())}
+}
+
+// A request to a silent host fails after produceRequestTimeout plus responseGraceMax. Unless --timeout is
+// given, the wait for an acknowledgement has room for that and for a retry at the next leader. A shorter grace
+// would also limit how long a slow link may take to send a request.
+const (
+	produceRequestTimeout = 5 * time.Second
+	defaultStallTimeout   = 40 * time.Second
+)
+
+// parser returns a recordParser that applies the key, header, partition and encoding flags.
+func (o produceOptions) parser(cmd *cobra.Command, encoder *recordjson.Encoder) (_ recordParser, err error) {
+	if encoder.Key, err = o.keys.encoding(); err != nil {
+		return nil, err
+	}
+	if encoder.Value, err = o.values.encoding(); err != nil {
+		return nil, err
+	}
+	separator, err := unescape(o.separator)
+	if err != nil {
+		return nil, command.Usagef("--key-separator: %v", err)
+	}
+	text := textParser{separator: separator, tombstone: o.tombstone}
+	if cmd.Flags().Changed("key") {
+		text.key = &o.key
+	}
+	var headers []kgo.RecordHeader
+	for _, h := range o.headers {
+		name, value, ok := strings.Cut(h, "=")
+		if !ok {
+			return nil, command.Usagef("--header %q is not of the form name=value", h)
+		}
+		headers = append(headers, kgo.RecordHeader{Key: name, Value: []byte(value)})
+	}
+	// encodingParser encodes the key and the value that text.parse has split off, as the flags say.
+	parse := encodingParser(cmd.Context(), encoder, text.parse)
+	if o.json {
+		parse = jsonParser(cmd.Context(), encoder) // ignores --tombstone, because a line can have a null value
+	}
+	hasPartition := cmd.Flags().Changed("partition")
+	return func(line []byte) (*kgo.Record, error) {
+		r, err := parse(line)
+		if err != nil {
+			return nil, err
+		}
+		r.Headers = append(r.Headers, headers...)
+		if hasPartition {
+			r.Partition = o.partition
+		}
+		return r, nil
+	}, nil
+}
+
+// splitter returns splitJSON if the input has nothing but JSON values, and otherwise splitLines.
+func (o produceOptions) splitter(values recordjson.Format) splitter {
+	needsLines := o.separator != "" || o.tombstone || o.json
+	if !needsLines && (values == recordjson.JSON || values.HasSchema()) {
+		return splitJSON
+	}
+	return splitLines
+}
+
+func produce(c *command.CLI, cmd *cobra.Command, o produceOptions, topic string, files []string) error {
+	// c.schemas gives access to the schema registry.
+	encoder := &recordjson.Encoder{Topic: topic, Schemas: c.Schemas(cmd.Context())}
+	parse, err := o.parser(cmd, encoder)
+	if err != nil {
+		return err
+	}
+	var keyHash func() partitioning.Hash // needs the client
+	byKey := kgo.StickyKeyPartitioner(func(key []byte, n int) int { return int(keyHash().Partition(key, int32(n))) })
+	opts := append(acksOptions(o.acks),
+		kgo.DefaultProduceTopic(topic),
+		kgo.ProducerBatchCompression(codecs[o.compression]()),
+		kgo.ProduceRequestTimeout(produceRequestTimeout),
+		kgo.ProducerLinger(o.linger),
+		kgo.ProducerBatchMaxBytes(o.maxBatchBytes),
+		kgo.MaxBufferedBytes(64<<20),
+		kgo.AllowIdempotentProduceCancellation(), // safe: nothing is produced after a cancellation
+		kgo.RecordPartitioner(explicitPartitioner{byKey}),
+	)
+	if o.autoCreate {
+		opts = append(opts, kgo.AllowAutoTopicCreation())
+	}
+	cl, err := c.Connect(cmd.Context(), opts...)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	keyHash = sync.OnceValue(func() partitioning.Hash {
+		if hash, ok := partitioning.ParseHash(o.partitioner); ok {
+			return hash
+		}
+		return cl.Admin.DetectPartitioner(cmd.Context(), topic)
+	})
+	p := &lineProducer{
+		client:        cl.Client,
+		topic:         topic,
+		maxBatchBytes: o.maxBatchBytes,
+		split:         o.splitter(encoder.Value.Format),
+		parse:         parse,
+		keyHash:       keyHash,
+		started:       time.Now(),
+		progress:      command.NewProgress(c.Stderr),
+		hasFailed:     make(chan struct{}),
+	}
+	details, err := cl.Admin.TopicDetails(cmd.Context(), topic)
+	willBeCreated := o.autoCreate && errors.Is(err, kerr.UnknownTopicOrPartition)
+	if err != nil && !willBeCreated {
+		return withCreateTopicHint(err, topic)
+	}
+	if err == nil {
+		p.partitions = int32(len(details[topic].Partitions))
+	}
+	if o.json && !cmd.Flags().Changed("partition") {
+		p.warnings = c.Stderr // warns if a line names a partition other than that of its key
+	}
+	if len(files) == 0 && command.IsTerminal(c.Stdin) {
+		fmt.Fprintf(c.Stderr, "reading one record per line; press %s to finish\n", endOfInputKeys())
+	}
+	stallTimeout := defaultStallTimeout
+	if cmd.Flags().Changed("timeout") {
+		stallTimeout = c.Timeout
+	}
+	err = p.run(cmd.Context(), c.Stdin, files, stallTimeout)
+	err = explainProduceError(cmd.Context(), cl.Admin, topic, err)
+	if c.Output == "json" {
+		return errors.Join(err, json.NewEncoder(c.Stdout).Encode(p.summary()))
+	}
+	fmt.Fprintln(c.Stderr, p.summary())
+	return err
+}
+
+// endOfInputKeys returns what ends the input in a terminal.
+func endOfInputKeys() string {
+	if runtime.GOOS == "windows" {
+		return "Ctrl-Z and Enter"
+	}
+	return "Ctrl-D"
+}
+
+// explainProduceError adds the cause or a hint to err, which may be nil.
+func explainProduceError(ctx context.Context, cl *admin.Client, topic string, err error) error {
+	// The client drops the broker's message for INVALID_RECORD, so this adds what the topic
+	// requires.
+	err = cl.ExplainInvalidRecord(ctx, topic, err)
+	// errStalled means that no record was acknowledged within --timeout.
+	if hinted, ok := errors.AsType[*admin.Error](err); ok && errors.Is(err, errStalled) {
+		if reason := cl.ExplainStalledWrites(ctx, topic); reason != nil {
+			hinted.Hint = fmt.Sprintf("%v; see: moldau cluster health", reason)
+		}
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		hint := "the arguments after the topic are files; for one record, run: echo VALUE | moldau produce " + topic
+		err = &admin.Error{Message: err.Error(), Hint: hint, Err: err}
+	}
+	return err
+}
+
+// withCreateTopicHint replaces the hint of an unknown-topic error with how to create the topic.
+func withCreateTopicHint(err error, topic string) error {
+	var hinted *admin.Error
+	if errors.As(err, &hinted) && errors.Is(err, kerr.UnknownTopicOrPartition) {
+		hinted.Hint = "create it with: moldau topic create " + topic + ", or use --auto-create; " +
+			"if a file declares it, run 'moldau apply' instead"
+	}
+	return err
+}
+
+// explicitPartitioner uses a record's own partition if it is set, and the fallback partitioner
+// otherwise.
+type explicitPartitioner struct{ fallback kgo.Partitioner }
+
+func (p explicitPartitioner) ForTopic(topic string) kgo.TopicPartitioner {
+	return &explicitTopicPartitioner{fallback: p.fallback.ForTopic(topic)}
+}
+
+type explicitTopicPartitioner struct {
+	fallback kgo.TopicPartitioner
+	// lastUnassigned is the latest record that came without a partition. If it would start a new
+	// batch, the client asks again, and by then has stored the first choice in the record.
+	lastUnassigned *kgo.Record
+}
+
+func (p *explicitTopicPartitioner) RequiresConsistency(r *kgo.Record) bool {
+	return r.Partition != anyPartition || p.fallback.RequiresConsistency(r)
+}
+
+func (p *explicitTopicPartitioner) Partition(r *kgo.Record, n int) int {
+	if r.Partition != anyPartition && r != p.lastUnassigned {
+		return int(r.Partition)
+	}
+	p.lastUnassigned = r
+	return p.fallback.Partition(r, n)
+}
+
+// OnNewBatch lets the sticky partitioner switch partitions for records without a key.
+func (p *explicitTopicPartitioner) OnNewBatch() {
+	if fallback, ok := p.fallback.(kgo.TopicPartitionerOnNewBatch); ok {
+		fallback.OnNewBatch()
+	}
+}

@@ -1,0 +1,400 @@
+package serve
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"net"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/cli/command"
+	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/config"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/humanize"
+	"github.com/moldau/moldau/internal/kit/redact"
+	"github.com/moldau/moldau/internal/node/broker"
+)
+
+// devBrokersMax limits the size of a local cluster.
+const devBrokersMax = 32
+
+// devOptions are the flags of the dev command.
+type devOptions struct {
+	brokers int
+	port    int
+	portSet bool // --port was given
+	dir     string
+	set     []string
+	apply   string
+	// mirror is the addresses of a cluster to copy, or a file with client properties for it.
+	mirror       string
+	mirrorTopics []string
+}
+
+// NewDev returns the command that runs a local cluster.
+func NewDev(c *command.CLI) *cobra.Command {
+	var o devOptions
+	cmd := &cobra.Command{
+		Use:   "dev",
+		Short: "Run a local cluster for development",
+		Long: `Run a cluster of brokers in this process, on consecutive ports of 127.0.0.1. With three
+or more brokers, topics get three replicas and a write with acks=all needs two of them.
+The console is on port 9644, the schema registry on 8081 and HTTP access on 8082, if
+those are free.
+
+The data is removed on exit unless --dir is given. The environment does not configure
+the brokers; use --set, which applies to all of them. Topics with
+remote.storage.enable=true move their segments to the subdirectory "remote".`,
+		Example: `  moldau dev --brokers 3
+  moldau dev --apply shop.yaml
+  moldau dev --brokers 1 --mirror kafka1:9092 --mirror-topics 'orders.*'
+  moldau dev --dir ./dev-data --port 19092 --set num.partitions=6`,
+		Args: command.ArgsBetween(0, 0),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if o.brokers < 1 || o.brokers > devBrokersMax {
+				return command.Usagef("--brokers must be from 1 to %d", devBrokersMax)
+			}
+			if last := math.MaxUint16 - o.brokers + 1; o.port < 0 || o.port > last {
+				return command.Usagef("--port must be from 0 to %d", last)
+			}
+			o.portSet = cmd.Flags().Changed("port")
+			return runDev(cmd.Context(), c, o)
+		},
+	}
+	cmd.Flags().IntVar(&o.brokers, "brokers", 3, "number of brokers")
+	cmd.Flags().IntVar(&o.port, "port", 9092,
+		"port of the first broker; 0 picks free ports, as does the default if it is in use")
+	cmd.Flags().StringVar(&o.dir, "dir", "", "data directory (default: a temporary directory that is removed on exit)")
+	cmd.Flags().StringVar(&o.apply, "apply", "", applyFlagUsage)
+	cmd.Flags().StringVar(&o.mirror, "mirror", "",
+		"copy topics and groups from this cluster: HOST:PORT, or a Kafka client properties file")
+	cmd.Flags().StringArrayVar(&o.mirrorTopics, "mirror-topics", []string{".*"},
+		"pattern of the topics that --mirror copies (repeatable)")
+	cmd.Flags().StringArrayVar(&o.set, "set", nil, "set a config of all brokers as key=value (repeatable)")
+	return cmd
+}
+
+// runDev runs the cluster until ctx is done or a broker fails.
+func runDev(ctx context.Context, c *command.CLI, o devOptions) (err error) {
+	temporary := o.dir == ""
+	if temporary {
+		if o.dir, err = os.MkdirTemp("", "moldau-dev-"); err != nil {
+			return err
+		}
+		defer func() { err = errors.Join(err, os.RemoveAll(o.dir)) }()
+	}
+	if n := countNodeDirs(o.dir); n > o.brokers {
+		return command.Usagef("%s holds a cluster of %d brokers; use --brokers %[2]d, or another --dir", o.dir, n)
+	}
+	if o.mirror != "" {
+		setting, err := devMirrorSetting(o)
+		if err != nil {
+			return err
+		}
+		o.set = append(o.set, setting)
+	}
+	listeners, err := listenLocally(ctx, o.brokers, o.port)
+	if env.AddressInUse(err) && !o.portSet {
+		listeners, err = listenLocally(ctx, o.brokers, 0 /* any free ports */)
+	}
+	if err != nil {
+		return &admin.Error{
+			Message: err.Error(),
+			Hint:    "choose other ports with --port, or free ones with --port 0",
+			Err:     err,
+		}
+	}
+	defer closeListeners(listeners) // unless the brokers have closed them
+	apiListeners := listenOnUsualAPIPorts(ctx, o)
+	defer closeListeners(slices.Collect(maps.Values(apiListeners)))
+	options, err := devBrokerOptions(c, o, listeners, apiListeners)
+	if err != nil {
+		return command.Usagef("%v", err)
+	}
+	// The startup file declares topics, users and the like, which are created once all brokers
+	// serve.
+	startupFile := cmp.Or(o.apply, options[0].Static[config.ApplyFileKey])
+	manifest, err := LoadStartupFile(startupFile, "" /* createTopics */, c.Env)
+	if err != nil {
+		return err
+	}
+	if isInContainer(c) {
+		fmt.Fprintln(c.Stderr, "moldau:", unreachableInContainer)
+	}
+	tuneGC(ctx, c) // adjusts the frequency of garbage collection, unless GOGC is set
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	ready := make(chan *broker.Broker, o.brokers)
+	ended := make(chan error, o.brokers)
+	for _, opt := range options {
+		go func() { ended <- broker.Run(ctx, opt, func(b *broker.Broker) { ready <- b }) }()
+	}
+	var infos []broker.Info
+	for running := o.brokers; running > 0; {
+		select {
+		case b := <-ready:
+			infos = append(infos, b.Info())
+			if len(infos) < o.brokers {
+				continue
+			}
+			failure := mirrorToDevCluster(ctx, c, o, b)
+			if failure == nil {
+				failure = applyToDevCluster(ctx, manifest, b, options[0].Logger)
+			}
+			if failure != nil {
+				err = errors.Join(err, failure)
+				cancel()
+				continue
+			}
+			printDevReady(c, infos, o.dir, temporary)
+		case failure := <-ended:
+			running--
+			err = errors.Join(err, failure)
+			cancel()
+		}
+	}
+	return explainLockedDir(err, o.dir)
+}
+
+// explainLockedDir replaces the brokers' errors about their locked log directories. Those advise to set
+// log.dirs, which a local cluster does not accept.
+func explainLockedDir(err error, dir string) error {
+	if !errors.Is(err, env.ErrLocked) {
+		return err
+	}
+	return &admin.Error{
+		Message: fmt.Sprintf("directory %s is in use: %v", dir, env.ErrLocked),
+		Hint:    "a cluster is already running on it; use that cluster, stop it, or choose another --dir",
+		Err:     err,
+	}
+}
+
+// nodeDir returns the log directory of a broker of the local cluster in dir.
+func nodeDir(dir string, id int) string { return filepath.Join(dir, fmt.Sprint("node-", id)) }
+
+// countNodeDirs returns the number of brokers that have run in dir.
+func countNodeDirs(dir string) (n int) {
+	for id := 1; id <= devBrokersMax; id++ {
+		if _, err := os.Stat(nodeDir(dir, id)); err == nil {
+			n = id
+		}
+	}
+	return n
+}
+
+// listenLocally binds n consecutive loopback ports, or n free ones if firstPort is 0. The brokers of a
+// local cluster need each other's addresses before they start.
+func listenLocally(ctx context.Context, n, firstPort int) (listeners []net.Listener, err error) {
+	for i := range n {
+		port := firstPort
+		if port != 0 {
+			port += i
+		}
+		ln, err := env.Real().Net.Listen(ctx, net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
+		if err != nil {
+			closeListeners(listeners)
+			return nil, err
+		}
+		listeners = append(listeners, ln)
+	}
+	return listeners, nil
+}
+
+func closeListeners(listeners []net.Listener) {
+	for _, ln := range listeners {
+		_ = ln.Close() // no data is lost
+	}
+}
+
+// localClusterSettings returns the key=value settings of one broker per listener, with its data in a
+// subdirectory of dir. The first three brokers are the voters, or the first one if there are fewer.
+func localClusterSettings(dir string, listeners []net.Listener) (nodes [][]string) {
+	numVoters := 1
+	if len(listeners) >= 3 {
+		numVoters = 3
+	}
+	var voters []string
+	for i, ln := range listeners[:numVoters] {
+		voters = append(voters, fmt.Sprintf("%d@%s", i+1, ln.Addr()))
+	}
+	for i, ln := range listeners {
+		roles := "broker"
+		if i < numVoters {
+			roles = "broker,controller"
+		}
+		nodes = append(nodes, []string{
+			fmt.Sprint("node.id=", i+1), "process.roles=" + roles,
+			"controller.quorum.voters=" + strings.Join(voters, ","),
+			"listeners=PLAINTEXT://" + ln.Addr().String(), "log.dirs=" + nodeDir(dir, i+1),
+			"moldau.log.level=warn",
+			"controlled.shutdown.enable=false", // all brokers stop together
+		})
+		if len(listeners) == 2 { // the default replicates only from three brokers on
+			nodes[i] = append(nodes[i], "default.replication.factor=2")
+		}
+	}
+	return nodes
+}
+
+// devBrokerOptions applies --set to localClusterSettings and hands each broker its listener. The first broker
+// also gets apiListeners, by their config keys.
+func devBrokerOptions(
+	c *command.CLI, o devOptions, listeners []net.Listener, apiListeners map[string]net.Listener,
+) ([]broker.Options, error) {
+	for _, setting := range o.set {
+		switch key, _, _ := strings.Cut(setting, "="); strings.TrimSpace(key) {
+		case "node.id", "process.roles", "controller.quorum.voters", "listeners", "advertised.listeners",
+			"log.dirs", "metadata.log.dir":
+			return nil, fmt.Errorf("--set %s: the key differs between brokers; use 'moldau serve' to choose it", key)
+		}
+	}
+	store, err := filepath.Abs(filepath.Join(o.dir, "remote"))
+	if err != nil {
+		return nil, err
+	}
+	storeURL := url.URL{Scheme: "file", Path: "/" + strings.TrimPrefix(filepath.ToSlash(store), "/")}
+	stderr := command.NewLockedWriter(c.Stderr)
+	var all []broker.Options
+	for i, own := range localClusterSettings(o.dir, listeners) {
+		var ownAPIs map[string]net.Listener
+		if i == 0 {
+			ownAPIs = apiListeners
+		}
+		own = append(own, devAPISettings(ownAPIs)...)
+		flags := slices.Concat(own, []string{config.RemoteStorageURLKey + "=" + storeURL.String()}, o.set)
+		settings, err := config.Merge(nil /* file */, nil /* environ */, flags)
+		if err != nil {
+			return nil, err
+		}
+		static := settings.Static() // the values by key
+		resolved, err := config.ResolveBroker(static)
+		if err != nil {
+			return nil, err
+		}
+		// The environment is a broker's access to the network and to files. The brokers share the
+		// process's limit of open files.
+		e := env.Real()
+		files := e.FilesMax() / o.brokers
+		e.Net = boundNet{Net: e.Net, bound: append(slices.Collect(maps.Values(ownAPIs)), listeners[i])}
+		e.FilesMax = func() int { return files }
+		logger := command.NewLogger(stderr, resolved.LogFormat, resolved.LogLevel).With("node", i+1)
+		all = append(all, broker.Options{
+			Env:          e,
+			Logger:       logger,
+			Static:       static,
+			Resolver:     settings.Resolver(), // reads TLS settings from their files and providers again
+			Settings:     settings.All(),
+			Secrets:      redact.SecretVariables(c.Env), // values to redact
+			Version:      c.SoftwareVersion(),
+			IPv6Loopback: true,
+			NewConsole:   newConsole,
+			NewRESTProxy: newRESTProxy,
+		})
+	}
+	return all, nil
+}
+
+// usualAPIAddresses returns the addresses of the console, the schema registry and HTTP access, by config key.
+func usualAPIAddresses() map[string]string {
+	return map[string]string{
+		"moldau.http.listener":     "127.0.0.1:9644",
+		config.RegistryListenerKey: "127.0.0.1:8081",
+		config.RESTListenerKey:     "127.0.0.1:8082",
+	}
+}
+
+// listenOnUsualAPIPorts binds those of usualAPIAddresses that are free and that the flags leave as they are.
+// The broker takes over the listeners, because another process could bind a port that was released.
+func listenOnUsualAPIPorts(ctx context.Context, o devOptions) map[string]net.Listener {
+	if o.port == 0 {
+		return nil
+	}
+	addresses := usualAPIAddresses()
+	for _, setting := range o.set {
+		key, _, _ := strings.Cut(setting, "=")
+		delete(addresses, strings.TrimSpace(key))
+	}
+	listeners := map[string]net.Listener{}
+	for key, address := range addresses {
+		if ln, err := env.Real().Net.Listen(ctx, address); err == nil {
+			listeners[key] = ln
+		}
+	}
+	return listeners
+}
+
+// devAPISettings enables the console, the schema registry and the HTTP access of one broker. Those without a
+// listener get free ports.
+func devAPISettings(listeners map[string]net.Listener) []string {
+	// The schema registry and the HTTP access accept the logins of this listener. It has no SASL,
+	// so HTTP clients are anonymous like Kafka clients. The setting is explicit so that this also
+	// holds if --set enables ACLs.
+	settings := []string{"moldau.http.login.listener.name=PLAINTEXT"}
+	for key := range usualAPIAddresses() {
+		address := "127.0.0.1:0"
+		if ln := listeners[key]; ln != nil {
+			address = ln.Addr().String()
+		}
+		settings = append(settings, key+"="+address)
+	}
+	return settings
+}
+
+// boundNet is a network on which some addresses are already bound.
+type boundNet struct {
+	env.Net
+	bound []net.Listener
+}
+
+func (n boundNet) Listen(ctx context.Context, address string) (net.Listener, error) {
+	for _, ln := range n.bound {
+		if address == ln.Addr().String() {
+			return ln, nil
+		}
+	}
+	return n.Net.Listen(ctx, address)
+}
+
+// printDevReady announces that all brokers are serving.
+func printDevReady(c *command.CLI, infos []broker.Info, dir string, temporary bool) {
+	slices.SortFunc(infos, func(a, b broker.Info) int { return int(a.NodeID - b.NodeID) })
+	var addresses, httpAddresses []string
+	var took time.Duration
+	for _, info := range infos {
+		addresses = append(addresses, info.Bootstrap)
+		httpAddresses = append(httpAddresses, info.HTTP)
+		took = max(took, info.StartupTime)
+	}
+	if c.Output == "json" {
+		_ = json.NewEncoder(c.Stdout).Encode(map[string]any{ // the brokers keep running if this write fails
+			"ready": true, "cluster_id": infos[0].ClusterID, "bootstrap": addresses, "http": httpAddresses,
+			"console": infos[0].Console, "schema_registry": infos[0].Registry, "rest": infos[0].REST, "dir": dir,
+			"ready_ms": float64(took.Microseconds()) / 1000,
+		})
+		return
+	}
+	if temporary {
+		dir += " (removed on exit; keep data with --dir)"
+	}
+	fmt.Fprintf(c.Stdout, "%s ready in %s  cluster %s  data %s\n", humanize.Plural(int64(len(infos)), "broker"),
+		took.Round(time.Millisecond), infos[0].ClusterID, dir)
+	for _, info := range infos {
+		fmt.Fprintf(c.Stdout, "  broker %d  %s  metrics http://%s/metrics\n", info.NodeID, info.Bootstrap, info.HTTP)
+	}
+	printURLs(c, infos[0])
+	fmt.Fprintln(c.Stdout, "bootstrap servers:", strings.Join(addresses, ","))
+	fmt.Fprintln(c.Stdout, "try:", QuickStartCommand(c.Program, addresses[0]))
+}

@@ -1,0 +1,74 @@
+package storage
+
+import (
+	"errors"
+	"io/fs"
+	"path/filepath"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/cli/command"
+	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/tools/logtool"
+)
+
+// NewLog returns the commands that work directly on log directories, without a broker.
+func NewLog(c *command.CLI) *cobra.Command {
+	cmd := command.NewParent("log", "Inspect, verify and repair log segments",
+		`  moldau log verify moldau-data
+  moldau log dump moldau-data/orders-0 --records
+  moldau log repair moldau-data --skip-corrupt`,
+		newLogDump(c), newLogVerify(c), newLogRepair(c))
+	cmd.Long = `Inspect, verify and repair log segments on disk.
+
+DIR is a log directory, a partition directory, or a copy of either. verify and
+repair require the broker to be stopped. dump and verify are read-only and also
+work on Apache Kafka's log directories.`
+	return cmd
+}
+
+// openLogPath opens and locks the log directory, partition directory or file at path. The caller
+// must close the result.
+func openLogPath(fsys env.FS, path string) (*logtool.Target, error) {
+	// The path "." has neither the partition's name nor that of its log directory, which holds the
+	// lock. The absolute path has both.
+	if filepath.Clean(path) == "." {
+		var err error
+		if path, err = filepath.Abs(path); err != nil {
+			return nil, err
+		}
+	}
+	// The boot ID of the operating system distinguishes a process crash from a power loss.
+	opened, err := logtool.Open(fsys, resolveIntoLogDir(fsys, path), env.Real().BootID())
+	switch {
+	case errors.Is(err, env.ErrLocked):
+		return nil, &admin.Error{
+			Message: err.Error(),
+			Hint:    "stop the broker, or run the command on a copy of the directory",
+			Err:     err,
+		}
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, &admin.Error{
+			Message: err.Error(),
+			Hint:    "specify a directory from log.dirs (default: moldau-data)",
+			Err:     err,
+		}
+	}
+	return opened, err
+}
+
+// resolveIntoLogDir returns the symlink target of path if only the target reveals the enclosing log
+// directory. Otherwise that directory's lock would be missed.
+func resolveIntoLogDir(fsys env.FS, path string) string {
+	hasLogDir := func(path string) bool {
+		p, err := logtool.OpenUnlocked(fsys, path)
+		return err == nil && p.LogDir != ""
+	}
+	if abs, err := filepath.Abs(path); err == nil && !hasLogDir(path) {
+		if target, err := filepath.EvalSymlinks(abs); err == nil && hasLogDir(target) {
+			return target
+		}
+	}
+	return path
+}

@@ -1,0 +1,146 @@
+package topic
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/cli/cluster"
+	"github.com/moldau/moldau/internal/cli/command"
+	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
+)
+
+// topicAlterOptions are the flags of `topic alter`.
+type topicAlterOptions struct {
+	topics             command.Selection    // the arguments: names or, with --regex, patterns
+	yes                command.Confirmation // --yes, which skips the question before the change
+	partitions, factor int
+	configs, deletes   []string
+	moves              cluster.MoveOptions // --dry-run and --throttle
+}
+
+func newTopicAlter(c *command.CLI) *cobra.Command {
+	var o topicAlterOptions
+	cmd := &cobra.Command{
+		Use:   "alter NAME...",
+		Short: "Add partitions to topics, or change their configuration or replication factor",
+		Long: `Add partitions to topics, or change their configuration or replication factor.
+
+Existing records are not moved. After partitions are added, new records with the
+same key may be written to a different partition than before.
+
+--replication-factor copies or removes replicas as moldau cluster balance does, and
+waits until that has finished. It cannot be combined with other changes.
+
+` + command.PatternHelp + `
+The command then lists the topics and asks before it changes them.`,
+		Example: `  moldau topic alter orders --partitions 12
+  moldau topic alter orders --replication-factor 3
+  moldau topic alter orders -c retention.ms=1h -c cleanup.policy+=compact
+  moldau topic alter orders --delete-config retention.ms
+  moldau topic alter --regex 'logs-.*' -c retention.ms=1d --yes`,
+		Args:              command.ArgsBetween(1, command.UnlimitedArgs),
+		ValidArgsFunction: c.CompleteTopics,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := o.topics.ParseTopics(args); err != nil {
+				return err
+			}
+			return alterTopics(cmd.Context(), c, o, cmd.Flags().Changed)
+		},
+	}
+	cmd.Flags().IntVarP(&o.partitions, "partitions", "p", 0, "new total number of partitions")
+	cmd.Flags().StringArrayVarP(&o.configs, "config", "c", nil,
+		"config to set as key=value; use key+=value or key-=value to edit a list (repeatable)")
+	cmd.Flags().StringArrayVar(&o.deletes, "delete-config", nil, "config key to reset to its default (repeatable)")
+	cmd.Flags().IntVarP(&o.factor, "replication-factor", "r", 0, "new number of replicas of each partition")
+	o.moves.AddFlags(cmd)
+	o.topics.AddFlag(cmd)
+	o.yes.AddFlag(cmd)
+	for _, other := range []string{"partitions", "config", "delete-config"} {
+		cmd.MarkFlagsMutuallyExclusive("replication-factor", other)
+	}
+	return cmd
+}
+
+func alterTopics(ctx context.Context, c *command.CLI, o topicAlterOptions, hasFlag func(string) bool) error {
+	changes, err := command.ParseConfigChanges(o.configs, o.deletes)
+	switch {
+	case err != nil:
+		return err
+	case hasFlag("replication-factor"):
+		return changeReplicationFactor(ctx, c, o)
+	case hasFlag("throttle"):
+		return command.Usagef("--throttle applies only to --replication-factor")
+	case len(changes) == 0 && !hasFlag("partitions"):
+		return command.Usagef(
+			"nothing to alter: specify --partitions, --replication-factor, --config or --delete-config")
+	}
+	cl, err := c.Connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	names, err := topicsToAlter(ctx, c, cl, o, changes)
+	if err != nil {
+		return err
+	}
+	if o.moves.DryRun {
+		if _, err := cl.Admin.TopicDetails(ctx, names...); err != nil {
+			return err
+		}
+		return c.PrintDryRun("altered", names, command.ListNames(names))
+	}
+	if !o.topics.IsRegex { // otherwise topicsToAlter has asked
+		if err := c.ConfirmConfigChanges(ctx, cl, o.yes, kmsg.ConfigResourceTypeTopic, names, changes); err != nil {
+			return err
+		}
+	}
+	if len(changes) > 0 {
+		if err := cl.Admin.AlterConfigs(ctx, kmsg.ConfigResourceTypeTopic, names, changes); err != nil {
+			return err
+		}
+	}
+	if hasFlag("partitions") {
+		if err := cl.Admin.AddPartitions(ctx, names, o.partitions); err != nil {
+			return err
+		}
+	}
+	return c.Print(map[string][]string{"altered": names}, func(w io.Writer) {
+		for _, name := range names {
+			fmt.Fprintf(w, "%s altered\n", name)
+		}
+	})
+}
+
+// topicsToAlter returns the selected topics, after the user has agreed to those that a pattern selects.
+func topicsToAlter(
+	ctx context.Context, c *command.CLI, cl *command.Client, o topicAlterOptions, changes []admin.ConfigChange,
+) ([]string, error) {
+	names, err := cl.SelectTopics(ctx, &o.topics)
+	if err != nil || !o.topics.IsRegex || o.moves.DryRun {
+		return names, err
+	}
+	preview := func(w io.Writer) {
+		command.ListNames(names)(w)
+		command.ListNames(cl.Admin.FindDataLoss(ctx, kmsg.ConfigResourceTypeTopic, names, changes))(w)
+	}
+	return names, c.AskToProceed(ctx, o.yes, "alter "+humanize.Plural(int64(len(names)), "topic"), preview)
+}
+
+func changeReplicationFactor(ctx context.Context, c *command.CLI, o topicAlterOptions) error {
+	if o.factor < 1 {
+		return command.Usagef("--replication-factor must be at least 1")
+	}
+	// MoveReplicas connects, gets the plan from the function, prints it and applies it.
+	return cluster.MoveReplicas(ctx, c, o.moves, func(cl *command.Client) (*admin.Plan, error) {
+		names, err := topicsToAlter(ctx, c, cl, o, nil /* changes */)
+		if err != nil {
+			return nil, err
+		}
+		return cl.Admin.PlanReplicationFactor(ctx, names, o.factor)
+	})
+}

@@ -1,0 +1,99 @@
+package topic
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/moldau/moldau/internal/cli/cluster"
+	"github.com/moldau/moldau/internal/cli/command"
+	"github.com/moldau/moldau/internal/client/admin"
+)
+
+func newTopicDescribe(c *command.CLI) *cobra.Command {
+	var all bool
+	var selected command.Selection // the arguments: names or, with --regex, patterns
+	cmd := &cobra.Command{
+		Use:   "describe NAME...",
+		Short: "Show the partitions and configuration of topics",
+		Long: `Show the partitions and configuration of topics.
+
+START is the log start offset, and END is the offset after the last record that
+consumers can read. SIZE is the size of the leader's log on disk. Only configs
+that differ from the defaults are shown, unless --all-configs is set.
+
+` + command.PatternHelp,
+		Example: `  moldau topic describe orders
+  moldau topic describe orders --all-configs -o json
+  moldau topic describe --regex 'orders-.*'`,
+		Args:              command.ArgsBetween(1, command.UnlimitedArgs),
+		ValidArgsFunction: c.CompleteTopics,
+		PreRunE:           func(_ *cobra.Command, args []string) error { return selected.ParseTopics(args) },
+		RunE: c.WithClient(func(ctx context.Context, cl *command.Client, _ []string) error {
+			names, err := cl.SelectTopics(ctx, &selected)
+			if err != nil {
+				return err
+			}
+			details, errs := cl.Admin.TopicDetails(ctx, names...)
+			// usage holds the start and end offsets and the sizes that the leaders report.
+			usage := cl.Admin.ReadUsage(ctx, details)
+			topics := []admin.TopicDescription{}
+			for _, name := range names {
+				if d, ok := details[name]; ok && d.Err == nil {
+					t, err := cl.Admin.DescribeTopic(ctx, d, usage, all)
+					if errors.Is(err, kerr.TopicAuthorizationFailed) {
+						fmt.Fprintf(c.Stderr,
+							"the configs of %s are not shown, because they need the DescribeConfigs permission\n", name)
+					} else if err != nil {
+						return err
+					}
+					topics = append(topics, t)
+				}
+			}
+			err = c.Print(topics, func(w io.Writer) {
+				for i, t := range topics {
+					if i > 0 {
+						fmt.Fprintln(w)
+					}
+					writeTopic(w, t)
+				}
+			})
+			return errors.Join(errs, err)
+		}),
+	}
+	cmd.Flags().BoolVar(&all, "all-configs", false, "include configs that have their default value")
+	selected.AddFlag(cmd)
+	return cmd
+}
+
+func writeTopic(w io.Writer, t admin.TopicDescription) {
+	command.WriteFields(w,
+		"topic", t.Name,
+		"id", t.ID,
+		"partitions", strconv.Itoa(len(t.Partitions)),
+		"replication", t.Replication.Range(), // "3", or "1-3" if the partitions differ
+	)
+	fmt.Fprintln(w)
+	var rows [][]string
+	for _, p := range t.Partitions {
+		leader := "none"
+		if p.Leader >= 0 {
+			leader = strconv.Itoa(int(p.Leader))
+		}
+		rows = append(rows, []string{
+			strconv.Itoa(int(p.Partition)), leader, strconv.Itoa(int(p.LeaderEpoch)),
+			command.FormatInts(p.Replicas), command.FormatInts(p.ISR),
+			command.FormatOptional(p.Start), command.FormatOptional(p.End), command.FormatOptionalBytes(p.Bytes),
+		})
+	}
+	command.WriteTable(w, []string{"PARTITION", "LEADER", "EPOCH", "REPLICAS", "ISR", "START", "END", "SIZE"}, rows)
+	if len(t.Configs) > 0 {
+		fmt.Fprintln(w)
+		cluster.WriteConfigs(w, t.Configs)
+	}
+}

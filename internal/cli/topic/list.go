@@ -1,0 +1,131 @@
+package topic
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strconv"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/moldau/moldau/internal/cli/command"
+	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/streamsadmin"
+	"github.com/moldau/moldau/internal/kit/humanize"
+)
+
+// listedTopic is one row of `topic list`.
+type listedTopic struct {
+	admin.TopicSummary // the name, and the numbers of partitions, replicas and problems
+	admin.TopicUsage   // the numbers of records and bytes
+}
+
+// topicListOptions are the flags of `topic list`.
+type topicListOptions struct {
+	topics                             command.Selection // the arguments: names or, with --regex, patterns
+	internal, underReplicated, offline bool
+}
+
+func newTopicList(c *command.CLI) *cobra.Command {
+	var o topicListOptions
+	cmd := &cobra.Command{
+		Use:   "list [NAME...]",
+		Short: "List topics with their sizes",
+		Long: `List all topics, or those of the named ones that exist. The internal topics of the cluster and of
+streams applications are hidden unless you name them or add --internal.
+
+OFFSETS is the number of offsets in use, which includes transaction markers and records that
+compaction has removed. SIZE is that of the leaders' logs on disk, without further replicas and
+tiered segments. A dash means that a leader has not reported it.
+
+` + command.PatternHelp,
+		Example: `  moldau topic list
+  moldau topic list --regex 'orders-.*'
+  moldau topic list --internal -o json
+  moldau topic list --under-replicated --watch`,
+		ValidArgsFunction: c.CompleteTopics,
+		PreRunE:           func(_ *cobra.Command, args []string) error { return o.topics.ParseTopics(args) },
+		RunE: c.WithClient(func(ctx context.Context, cl *command.Client, _ []string) error {
+			return listTopics(ctx, c, cl, o)
+		}),
+	}
+	cmd.Flags().BoolVar(&o.internal, "internal", false, "include internal topics, also for --regex")
+	cmd.Flags().BoolVar(&o.underReplicated, "under-replicated", false,
+		"list only topics with under-replicated partitions")
+	cmd.Flags().BoolVar(&o.offline, "offline", false, "list only topics with offline partitions")
+	o.topics.AddFlag(cmd)
+	return cmd
+}
+
+func listTopics(ctx context.Context, c *command.CLI, cl *command.Client, o topicListOptions) error {
+	all, err := cl.Kadm.ListTopicsWithInternal(ctx)
+	if err != nil {
+		return admin.Translate(err)
+	}
+	isNamed := len(o.topics.Args) > 0 && !o.topics.IsRegex // a named topic is listed even if it is internal
+	selected := kadm.TopicDetails{}
+	for name, d := range all {
+		if o.topics.Matches(name) && (o.internal || isNamed || !d.IsInternal) {
+			selected[name] = d
+		}
+	}
+	ofApplications := streamsadmin.FindTopics(ctx, cl.Admin, selected.Names())
+	showsAll := o.internal || isNamed || o.underReplicated || o.offline
+	var hidden int64
+	topics := []listedTopic{}
+	for _, t := range summarizeTopics(ctx, cl, selected) {
+		t.Internal = t.Internal || ofApplications[t.Name]
+		if t.Internal && !showsAll {
+			hidden++
+			continue
+		}
+		lacksWantedFault := (o.underReplicated && t.UnderReplicated == 0) || (o.offline && t.Offline == 0)
+		if !lacksWantedFault {
+			topics = append(topics, t)
+		}
+	}
+	return c.Print(topics, func(w io.Writer) {
+		writeTopicList(w, topics)
+		if hidden > 0 {
+			fmt.Fprintf(w, "\nNot shown: %s of streams applications. Add --internal to list all.\n",
+				humanize.Plural(hidden, "internal topic"))
+		}
+	})
+}
+
+func summarizeTopics(ctx context.Context, cl *command.Client, details kadm.TopicDetails) (topics []listedTopic) {
+	replicas := cl.Admin.ReadReplicaHealth(ctx, details) // failures that the metadata may not show
+	activity := cl.Admin.ReadUsage(ctx, details)         // offsets and sizes
+	for _, d := range details.Sorted() {
+		topics = append(topics, listedTopic{admin.SummarizeTopic(d, replicas), activity.Usage(d)})
+	}
+	return topics
+}
+
+func writeTopicList(w io.Writer, topics []listedTopic) {
+	if len(topics) == 0 {
+		fmt.Fprintln(w, "no topics")
+		return
+	}
+	var rows [][]string
+	for _, t := range topics {
+		rows = append(rows, []string{
+			t.Name, strconv.Itoa(t.Partitions), t.Replication.Range(), topicHealth(t.TopicSummary),
+			command.FormatOptional(t.Records), command.FormatOptionalBytes(t.Bytes),
+		})
+	}
+	command.WriteTable(w, []string{"TOPIC", "PARTITIONS", "REPLICATION", "HEALTH", "OFFSETS", "SIZE"}, rows)
+}
+
+func topicHealth(t admin.TopicSummary) string {
+	switch {
+	case t.Offline > 0:
+		return fmt.Sprintf("%d offline", t.Offline)
+	case t.Corrupt > 0:
+		return fmt.Sprintf("%d corrupt", t.Corrupt)
+	case t.UnderReplicated > 0:
+		return fmt.Sprintf("%d under-replicated", t.UnderReplicated)
+	}
+	return "ok"
+}
