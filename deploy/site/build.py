@@ -19,6 +19,7 @@ BUILD = Path("bin/site")
 INDEX = Path("docs/README.md")
 
 LINK = re.compile(r"\[([^\]]*)\]\(([^)#:\s]+)(?:#[^)]*)?\)")
+LISTED_LINK = re.compile(r"^[-|] " + LINK.pattern, re.MULTILINE)
 CODE = re.compile(r"`[^`]*`")
 CODE_OR_TARGET = re.compile(r"`[^`]*`|\]\(([^)#:\s]+)(?=[#)])")
 LIST_ITEM = re.compile(r"([-*]|\d+\.) +")
@@ -32,40 +33,39 @@ def resolve(page, target):
 
 
 def navigation(files):
-    """Returns a section for each heading of INDEX, with the pages that it links to, in their order.
+    """Returns a tab for each section of INDEX, with the pages that it links to, in their order.
 
-    A page that INDEX lacks goes below the README of its directory, which must link to it.
+    Below a README come the other pages of its directory that start its list items or table rows.
+    A third-level heading makes a group of them.
     """
     unplaced = {file for file in files if file.suffix == ".md"} - {INDEX, Path("README.md")}
     sections = INDEX.read_text().split("\n## ")[1:]
     indexed = {resolve(INDEX, target) for _, target in LINK.findall("".join(sections))}
 
-    def entries(index, text, candidates):
+    def entries(index, links, candidates):
         found = []
-        for label, target in LINK.findall(text):
+        for label, target in links:
             page = resolve(index, target)
-            if page not in unplaced & candidates:
-                continue
-            unplaced.remove(page)
-            is_in_sentence = not label[0].isupper()
-            if is_in_sentence:
-                label = page.read_text().splitlines()[0].removeprefix("# ")
-            children = []
-            if page.name == "README.md":
-                children = entries(page, page.read_text(), set(page.parent.iterdir()) - indexed)
-            found.append({label.replace("`", ""): [str(page), *children] if children else str(page)})
+            if page in unplaced & candidates:
+                unplaced.remove(page)
+                children = listed_in(page) if page.name == "README.md" else []
+                found.append({label.replace("`", ""): [str(page), *children] if children else str(page)})
         return found
 
-    def section(text):
-        own, *subsections = text.split("\n### ")
-        title = own.splitlines()[0]
-        return {title: entries(INDEX, own, indexed) + [section(s) for s in subsections]}
+    def listed_in(readme):
+        candidates = set(readme.parent.rglob("*.md")) - indexed
+        own, *groups = readme.read_text().split("\n### ")
+        found = entries(readme, LISTED_LINK.findall(own), candidates)
+        for group in groups:
+            if pages := entries(readme, LISTED_LINK.findall(group), candidates):
+                found.append({group.splitlines()[0]: pages})
+        return found
 
-    home = {"Home": [{"Moldau": "README.md"}, {"All pages": str(INDEX)}]}
-    tabs = [home, *map(section, sections)]
+    tabs = [{"Home": [{"Moldau": "README.md"}, {"Documentation": str(INDEX)}]}]
+    tabs += [{text.splitlines()[0]: entries(INDEX, LINK.findall(text), indexed)} for text in sections]
     for page in sorted(unplaced):
         if INDEX.parent in page.parents:
-            sys.exit(f"{page} is not in the navigation; list it in a section of {INDEX}")
+            sys.exit(f"{page} is not in the navigation; list it in its section's README.md, or in {INDEX}")
     return tabs
 
 

@@ -13,6 +13,7 @@ theme:
   features:
     - content.code.copy
     - navigation.footer
+    - navigation.indexes
     - navigation.prune
     - navigation.tabs
     - search.highlight

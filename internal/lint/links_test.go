@@ -48,7 +48,8 @@ func TestLinks(t *testing.T) {
 	}
 }
 
-// TestIndex checks that each page is listed in docs/README.md, or in the README.md of its directory.
+// TestIndex checks that each page is at most two clicks from docs/README.md: it is listed there, or in
+// the README.md of a directory that contains it.
 func TestIndex(t *testing.T) {
 	t.Parallel()
 	const mainIndex = "docs/README.md"
@@ -58,11 +59,13 @@ func TestIndex(t *testing.T) {
 			continue
 		}
 		listed := pages[mainIndex].links
-		if ownIndex := path.Join(path.Dir(name), "README.md"); ownIndex != name {
-			listed = slices.Concat(listed, pages[ownIndex].links)
+		if path.Base(name) != "README.md" {
+			for dir := path.Dir(name); dir != "docs"; dir = path.Dir(dir) {
+				listed = slices.Concat(listed, pages[dir+"/README.md"].links)
+			}
 		}
 		if !slices.ContainsFunc(listed, func(link pageLink) bool { return link.file == name }) {
-			t.Errorf("%s is not listed in %s", name, mainIndex)
+			t.Errorf("%s is not listed in its section's README.md, or in %s", name, mainIndex)
 		}
 	}
 }
