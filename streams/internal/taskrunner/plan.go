@@ -1,22 +1,3 @@
-// Package taskrunner is the runtime of package streams. It consumes a topology's inputs, runs its
-// tasks and commits their results atomically. It handles only bytes; package streams supplies the
-// typed operators through a [Plan].
-//
-// An [Instance] is one member of the application's consumer group. It has one goroutine for the
-// group membership, one [Fetcher] that fills a queue per input partition, one poller that reads the
-// progress of all tasks from the group's committed offsets (see [Flow]), and several workers. A
-// [Worker] is a goroutine with its own transactional producer and a set of tasks. A [Task] is one
-// partition of a sub-topology. Only its worker touches it, so operators need no locks.
-//
-// Everything that a task writes, including its changelogs, goes into the worker's transaction. The
-// state engine, which is the local key-value database, is updated only after that transaction
-// commits. There is therefore a single recovery path for all failures: discard the tasks and reopen
-// them from the last commit. Worker.commit describes the protocol.
-//
-// Because the engine holds only committed data, standby tasks and interactive queries need no
-// worker. A standby writes changelog records to the engine, and a query reads a [Snapshot] of it.
-//
-// Packages producer, membership and store hold the parts that need to know nothing of an Instance.
 package taskrunner
 
 import (
