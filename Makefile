@@ -119,7 +119,7 @@ smoke-arm64: ## run the smoke test for Linux on arm64 (needs qemu-user)
 GATE_PACKAGES = $(shell awk '/^[a-z]/ {print "./" $$1}' test/gate.txt | uniq)
 GATE_TESTS    = $(shell awk '/^[a-z]/ {print $$2}' test/gate.txt | paste -s -d '|' -)
 
-test-interop: ## run one short test with each real client and server, as listed in test/gate.txt
+test-interop: ## run the short tests with real clients and servers that test/gate.txt lists
 	$(GO) build -o bin/test/moldau ./cmd/moldau
 	cd test && $(TEST) -p 2 -count=1 -timeout 30m -run '^($(GATE_TESTS))$$' $(GATE_PACKAGES)
 
