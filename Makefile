@@ -132,7 +132,7 @@ test-nightly: ## run all of test/, or PKG=faults/crash, on a program with the ra
 		$(TEST) -v -p 2 -count=1 -timeout 1h $(addprefix ./,$(or $(PKG),...)); \
 		status=$$?; ! cat "$(RACE_DIR)"/report.* 2>/dev/null && exit $$status
 ifndef PKG
-	MOLDAU_TEST_BENCH=1 $(TEST) -v -count=1 -run '^TestMoldauAlone$$' ./bench/cold ./bench/nexmark ./bench/streams
+	MOLDAU_TEST_BENCH=1 $(TEST) -v -count=1 -run '^TestMoldauAlone$$' ./bench/nexmark ./bench/streams
 endif
 
 test-long: ## run test/ at full length and all other long checks, or one package of test/ with PKG=faults/flights
@@ -164,14 +164,11 @@ race-compile:
 
 bench: ## benchmark Moldau against Apache Kafka and the hardware limit
 	$(GO) run ./bench start $(filter -quick,$(BENCHFLAGS))
-	$(GO) run ./bench compaction $(filter -quick,$(BENCHFLAGS))
-	$(GO) run ./bench logins $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench groups $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench queues $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench mirror $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench postgres $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench iceberg $(filter -quick,$(BENCHFLAGS))
-	$(GO) run ./bench cold $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench cluster $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench tier $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench compare -tls $(filter -quick,$(BENCHFLAGS))

@@ -8,13 +8,9 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau/bench/cluster"
-	"github.com/moldau/moldau/bench/cold"
-	"github.com/moldau/moldau/bench/compaction"
 	"github.com/moldau/moldau/bench/compare"
-	"github.com/moldau/moldau/bench/compile"
 	"github.com/moldau/moldau/bench/groups"
 	"github.com/moldau/moldau/bench/iceberg"
-	"github.com/moldau/moldau/bench/logins"
 	"github.com/moldau/moldau/bench/mirror"
 	"github.com/moldau/moldau/bench/nexmark"
 	"github.com/moldau/moldau/bench/postgres"
@@ -23,7 +19,6 @@ import (
 	"github.com/moldau/moldau/bench/start"
 	"github.com/moldau/moldau/bench/streams"
 	"github.com/moldau/moldau/bench/tier"
-	"github.com/moldau/moldau/bench/zones"
 )
 
 type benchmark struct {
@@ -45,11 +40,6 @@ func benchmarks() []benchmark {
 			run:     cluster.Run,
 		},
 		{
-			name:    "zones",
-			summary: "a distant mirror, writes during a catch-up, and the traffic between zones",
-			run:     zones.Run,
-		},
-		{
 			name:    "streams",
 			summary: "the streams library, against Kafka Streams",
 			run:     streams.Run,
@@ -58,11 +48,6 @@ func benchmarks() []benchmark {
 			name:    "nexmark",
 			summary: "the Nexmark queries on JSON, against Flink SQL",
 			run:     nexmark.Run,
-		},
-		{
-			name:    "compile",
-			summary: "CPU and memory to build a streams application after an edit",
-			run:     compile.Run,
 		},
 		{
 			name:    "groups",
@@ -78,11 +63,6 @@ func benchmarks() []benchmark {
 			name:    "jobs",
 			summary: "default workers with slow and failing jobs, against RabbitMQ",
 			run:     queues.RunJobs,
-		},
-		{
-			name:    "workers",
-			summary: "default workers with instant jobs, and idle HTTP workers, against another build",
-			run:     queues.RunWorkers,
 		},
 		{
 			name:    "schemas",
@@ -105,11 +85,6 @@ func benchmarks() []benchmark {
 			run:     mirror.Run,
 		},
 		{
-			name:    "cold",
-			summary: "the effect of a catch-up consumer on a tailing one",
-			run:     cold.Run,
-		},
-		{
 			name:    "tier",
 			summary: "tiered storage on a real S3 server",
 			run:     tier.Run,
@@ -118,16 +93,6 @@ func benchmarks() []benchmark {
 			name:    "start",
 			summary: "startup, recovery and idle memory",
 			run:     start.Run,
-		},
-		{
-			name:    "compaction",
-			summary: "the rate of compaction, and its effect on producers",
-			run:     compaction.Run,
-		},
-		{
-			name:    "logins",
-			summary: "logins and produce requests during a flood of failing logins",
-			run:     logins.Run,
 		},
 	}
 }

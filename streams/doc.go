@@ -101,4 +101,4 @@ package streams
 // This package only adds types. Go compiles all methods of a generic type, and all generic code that they
 // reach, into each package that uses the type, once for each type argument. A generic function here
 // therefore adapts the user's functions (adapt.go) and serdes (box.go), and leaves everything else to
-// package internal/operator, which is compiled once. `go run ./bench compile` measures the cost.
+// package internal/operator, which is compiled once.

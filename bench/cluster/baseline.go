@@ -61,7 +61,7 @@ func (b *benchmark) compareIdleCPU(ctx context.Context, clusters []*subject.Clus
 	for i, c := range clusters {
 		share.Add(c.Name, 100*(used[1][i]-used[0][i]).Seconds()/b.idle.Seconds())
 	}
-	b.reportBuilds("idle: CPU of all nodes", "% of a core", &share, regressionMax, b.result.Metrics.AtMost)
+	b.reportBuilds("idle: CPU of all nodes", "% of a core", &share)
 	return nil
 }
 
@@ -84,31 +84,13 @@ func (b *benchmark) compareProduceCPU(ctx context.Context, clusters []*subject.C
 			fmt.Fprintf(b.progress, "produce on %s: %.2f s CPU\n", c.Name, cpu.Seconds())
 		}
 	}
-	b.reportBuilds("produce: CPU of all nodes per GB", "s", &cost, regressionMax, b.result.Metrics.AtMost)
+	b.reportBuilds("produce: CPU of all nodes per GB", "s", &cost)
 	return nil
 }
 
-// builds returns the binaries to measure by name. The empty path means this build.
-func (b *benchmark) builds() map[string]string {
-	builds := map[string]string{"moldau": ""}
-	if b.baseline != "" {
-		builds["baseline"] = b.baseline
-	}
-	return builds
-}
-
-// reportBuilds is like report, for this build and the baseline.
-func (b *benchmark) reportBuilds(
-	name, unit string,
-	runs *subject.Runs,
-	target float64,
-	addRatio func(float64, string, float64, string),
-) {
-	if median, ok := runs.Median["moldau"]; ok {
-		b.result.Metrics.Add(name+", this build", median, unit)
-	}
-	if median, ok := runs.Median["baseline"]; ok {
-		b.result.Metrics.Add(name+", baseline", median, unit)
-		addRatio(target, name+", ratio to the baseline", runs.Ratio("moldau", "baseline"), "×")
-	}
+// reportBuilds adds the medians of this build and the baseline to the result, and their ratio.
+func (b *benchmark) reportBuilds(name, unit string, runs *subject.Runs) {
+	b.result.Metrics.Add(name+", this build", runs.Median["moldau"], unit)
+	b.result.Metrics.Add(name+", baseline", runs.Median["baseline"], unit)
+	b.result.Metrics.AtMost(regressionMax, name+", ratio to the baseline", runs.Ratio("moldau", "baseline"), "×")
 }

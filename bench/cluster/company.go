@@ -83,7 +83,7 @@ func (b *benchmark) measureCompany(ctx context.Context, c *subject.Cluster, topi
 		return err
 	}
 	rate := float64(co.received.Load()) / companyGroupsPerTopic / b.idle.Seconds()
-	memory, err := totalMiB(c, (*subject.Process).Memory)
+	memory, err := residentMiB(c)
 	b.result.Metrics.Add("company: CPU of all nodes, "+c.Name, cores, "cores")
 	b.result.Metrics.Add("company: memory of all nodes, "+c.Name, memory, "MiB")
 	b.result.Metrics.Add("company: delivered, "+c.Name, rate, "records/s")
@@ -159,4 +159,22 @@ func (co *company) consume(ctx context.Context, topic, group string) error {
 		}
 	}
 	return nil
+}
+
+// residentMiB returns the resident memory of all nodes.
+func residentMiB(c *subject.Cluster) (total float64, err error) {
+	for _, n := range c.Nodes {
+		size, err := n.Memory()
+		if err != nil {
+			return 0, err
+		}
+		total += float64(size) / (1 << 20)
+	}
+	return total, nil
+}
+
+// order returns a JSON value of about 140 bytes.
+func order(id int) []byte {
+	return fmt.Appendf(nil, `{"id":%d,"customer":"customer-%d","status":"shipped","total":%d.%02d,`+
+		`"items":[{"sku":"A-%d","quantity":2}],"express":false,"zone":"eu"}`, id, id%9973, id%500, id%100, id%997)
 }

@@ -52,8 +52,6 @@ var workloads = []struct {
 	{"hung-disk", "write stall when a file system is frozen (Moldau only; needs root)", (*benchmark).hungDisk},
 	{"proxy", "leader changes while proxies restart (Moldau only)", (*benchmark).proxyRestarts},
 	{"baseline", "idle and produce CPU relative to -baseline (Moldau only)", (*benchmark).compareWithBaseline},
-	{"memory", "peak memory under load on 600 partitions, relative to -baseline (Moldau only)", (*benchmark).memory},
-	{"decode", "CPU of consume --decode -o json, relative to -baseline (Moldau only)", (*benchmark).decode},
 	{"saturated", "leader changes while busy processes saturate all cores (Moldau only)", (*benchmark).saturated},
 	{"partitions", "idle cost and failover time with 30,000 partitions (Moldau only)", (*benchmark).manyPartitions},
 }

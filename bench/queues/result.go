@@ -26,7 +26,6 @@ type comparison struct {
 	BrokerCPU  *row     `json:"broker_cpu"`
 	ClientCPU  *row     `json:"client_cpu"`
 	Memory     *row     `json:"backlog_memory,omitempty"`
-	IdleCPU    *row     `json:"idle_http_cpu,omitempty"`
 }
 
 // row is one metric. Its targets bound the ratio of Moldau's median to that of each other subject,
@@ -68,7 +67,7 @@ func newSingleNodeComparison() *comparison {
 }
 
 func (c *comparison) rows() []*row {
-	rows := []*row{c.Throughput, c.BrokerCPU, c.ClientCPU, c.Memory, c.IdleCPU}
+	rows := []*row{c.Throughput, c.BrokerCPU, c.ClientCPU, c.Memory}
 	return slices.DeleteFunc(rows, func(r *row) bool { return r == nil })
 }
 

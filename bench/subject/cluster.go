@@ -100,7 +100,7 @@ func StartCluster(ctx context.Context, name string, o Options, dir string) (*Clu
 			"process.roles=broker,controller", fmt.Sprint("node.id=", i+1), "controller.listener.names=CONTROLLER",
 			"controller.quorum.voters=" + strings.Join(voters, ","), "default.replication.factor=3",
 			"min.insync.replicas=2",
-		}, p.listeners(o.Proxied), o.Settings, o.NodeSettings[i])
+		}, p.listeners(o.Proxied), o.Settings)
 		c.Nodes = append(c.Nodes, newSubject(name, binary, p.client, nodeOptions, NodeDir(dir, name, i)))
 		if !o.Proxied {
 			continue

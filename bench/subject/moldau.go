@@ -9,7 +9,6 @@ import (
 	"os/exec"
 	"regexp"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/moldau/moldau/internal/testkit/poll"
@@ -70,20 +69,6 @@ func (m *Moldau) AwaitReady(ctx context.Context) error {
 		time.Sleep(2 * time.Millisecond) // the HTTP port opens slightly after the Kafka port
 	}
 	return fmt.Errorf("not all partitions are online: %w", ctx.Err())
-}
-
-// Metric returns the value of a metric without labels.
-func (m *Moldau) Metric(name string) (float64, error) {
-	_, text, err := m.get("/metrics")
-	if err != nil {
-		return 0, err
-	}
-	for line := range strings.Lines(text) {
-		if value, ok := strings.CutPrefix(line, name+" "); ok {
-			return strconv.ParseFloat(strings.TrimSpace(value), 64)
-		}
-	}
-	return 0, fmt.Errorf("/metrics has no %s", name)
 }
 
 // BytesByTopic returns the bytes that were produced to each topic since the start.

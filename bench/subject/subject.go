@@ -33,8 +33,6 @@ type Subject struct {
 
 // Options configures Start.
 type Options struct {
-	NodeSettings [3][]string // for single nodes of a cluster
-
 	Moldau string // path of the binary; if empty, it is built from source
 	Heap   string // Kafka's Java heap
 	// Settings are broker configs as key=value. Moldau and Kafka accept the same keys.
