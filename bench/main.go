@@ -66,7 +66,7 @@ func benchmarks() []benchmark {
 		},
 		{
 			name:    "schemas",
-			summary: "the schema registry against Apicurio, HTTP produce, and schema ID validation",
+			summary: "the schema registry against Apicurio, and HTTP produce",
 			run:     schemas.Run,
 		},
 		{
@@ -81,7 +81,7 @@ func benchmarks() []benchmark {
 		},
 		{
 			name:    "mirror",
-			summary: "a mirror against MirrorMaker 2, and the cost of its snapshots",
+			summary: "a mirror against MirrorMaker 2",
 			run:     mirror.Run,
 		},
 		{

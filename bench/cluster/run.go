@@ -28,7 +28,7 @@ Examples:
   go run ./bench cluster -quick
   go run ./bench cluster -workloads failover,silent -reps 5
   go run ./bench cluster -only moldau -workloads baseline -baseline /usr/local/bin/moldau
-  go run ./bench cluster -only moldau -workloads partitions,saturated -o json
+  go run ./bench cluster -only moldau -workloads partitions -o json
 
 Workloads:
 `
@@ -50,21 +50,17 @@ var workloads = []struct {
 		(*benchmark).restart},
 	{"unreachable", "write stall when followers cannot reach a leader (Moldau only)", (*benchmark).unreachable},
 	{"hung-disk", "write stall when a file system is frozen (Moldau only; needs root)", (*benchmark).hungDisk},
-	{"proxy", "leader changes while proxies restart (Moldau only)", (*benchmark).proxyRestarts},
 	{"baseline", "idle and produce CPU relative to -baseline (Moldau only)", (*benchmark).compareWithBaseline},
-	{"saturated", "leader changes while busy processes saturate all cores (Moldau only)", (*benchmark).saturated},
 	{"partitions", "idle cost and failover time with 30,000 partitions (Moldau only)", (*benchmark).manyPartitions},
 }
 
 // benchmark is one run of the command. Package subject starts and measures the brokers under test.
 type benchmark struct {
-	*subject.Flags     // the flags of all benchmarks, such as -reps, -quick and -only
-	workloads          string
-	mib, partitions    int
-	warmup, saturation time.Duration
-	idle               time.Duration
-	busy, restarts     int
-	baseline           string
+	*subject.Flags  // the flags of all benchmarks, such as -reps, -quick and -only
+	workloads       string
+	mib, partitions int
+	warmup, idle    time.Duration
+	baseline        string
 
 	dir      string // holds the data of all clusters
 	progress io.Writer
@@ -104,17 +100,14 @@ func Run(args []string, stdout, stderr io.Writer) int {
 	b.IntVar(&b.mib, "mib", 512, "MiB written by each run of the produce workload, before replication")
 	b.IntVar(&b.partitions, "partitions", 30_000, "partitions of the partitions workload")
 	b.DurationVar(&b.warmup, "warmup", subject.DefaultWarmupLimit, subject.WarmupUsage)
-	b.DurationVar(&b.saturation, "saturation", 20*time.Minute, "duration of the saturated workload")
-	b.IntVar(&b.busy, "busy", 40, "busy processes of the saturated workload")
-	b.IntVar(&b.restarts, "restarts", 20, "proxy restarts of the proxy workload")
 	b.StringVar(&b.baseline, "baseline", "", "path of another Moldau binary, to compare with")
 	b.DurationVar(&b.idle, "idle", 40*time.Second, "period in which the baseline and company workloads measure CPU")
 	valid := func() bool {
 		unknown := func(name string) bool { return !slices.Contains(names, name) }
-		positive := min(b.mib, b.partitions, b.busy, b.restarts) >= 1 && b.idle > 0
+		positive := min(b.mib, b.partitions) >= 1 && b.idle > 0
 		return positive && !slices.ContainsFunc(strings.Split(b.workloads, ","), unknown)
 	}
-	const constraints = "-mib, -partitions, -busy, -restarts and -idle must be positive, -workloads must be known"
+	const constraints = "-mib, -partitions and -idle must be positive, -workloads must be known"
 	if code, ok := b.ParseArgs(args, stdout, stderr, constraints, valid); !ok {
 		return code
 	}
@@ -123,10 +116,7 @@ func Run(args []string, stdout, stderr io.Writer) int {
 		b.mib = min(b.mib, 128)
 		b.partitions = min(b.partitions, 1000)
 		b.warmup = min(b.warmup, 3*time.Second)
-		b.saturation = min(b.saturation, 5*time.Second)
 		b.idle = min(b.idle, 4*time.Second)
-		b.busy = min(b.busy, 4)
-		b.restarts = min(b.restarts, 3)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"time"
 
 	"github.com/moldau/moldau/bench/subject"
 )
@@ -18,7 +17,7 @@ func (b *benchmark) unreachable(ctx context.Context) error {
 	// silence injects the fault into the node at an index, and returns the function that repairs
 	// it.
 	silence := func(c *subject.Cluster, node int) (func(context.Context) error, error) {
-		resume := c.Proxies[node].Broker.Silence()
+		resume := c.Proxies[node].Silence()
 		return func(context.Context) error {
 			resume()
 			return nil
@@ -88,57 +87,6 @@ func (b *benchmark) measureSickNode(ctx context.Context, c *subject.Cluster, f f
 		b.result.Metrics.AtMost(1, name+", ratio to Kafka's after SIGSTOP", stalls.Median[c.Name]/kafka, "×")
 	}
 	return nil
-}
-
-// The time for which a restarting proxy is down, and the time until the next one restarts.
-const (
-	proxyOutage = 500 * time.Millisecond
-	proxyUptime = 2 * time.Second
-)
-
-// proxyRestarts counts leader changes while the proxies in front of the nodes restart in turn.
-func (b *benchmark) proxyRestarts(ctx context.Context) error {
-	return b.withOwnCluster(ctx, "proxy", subject.Options{Proxied: true}, func(c *subject.Cluster) error {
-		topic, err := b.createTopic(ctx, c, stallPartitions)
-		if err != nil {
-			return err
-		}
-		limit := time.Duration(b.restarts)*(proxyOutage+proxyUptime) + subject.RecoveryTimeout
-		// The writers produce to every partition, and finish returns the longest wait of a record.
-		w, err := startWriters(ctx, c, topic, limit)
-		if err != nil {
-			return err
-		}
-		defer w.abort()
-		// sumEpochs adds up the quorum's epoch and the leader epochs, so each leader change raises
-		// it.
-		before, err := sumEpochs(ctx, c, topic)
-		if err != nil {
-			return err
-		}
-		for i := 0; i < b.restarts && ctx.Err() == nil; i++ {
-			proxies := c.Proxies[i%len(c.Proxies)]
-			proxies.Stop()
-			time.Sleep(proxyOutage)
-			if err := proxies.Start(); err != nil {
-				return err
-			}
-			time.Sleep(proxyUptime)
-			fmt.Fprintf(b.progress, "restarted %d of %d proxies\n", i+1, b.restarts)
-		}
-		stall, err := w.finish()
-		if err != nil {
-			return err
-		}
-		after, err := sumEpochs(ctx, c, topic)
-		if err != nil {
-			return err
-		}
-		name := fmt.Sprintf("leader changes in %d proxy restarts", b.restarts)
-		b.result.Metrics.AtMost(0, name, float64(after-before), "")
-		b.result.Metrics.Add("write stall during the proxy restarts", stall.Seconds(), "s")
-		return nil
-	})
 }
 
 // withOwnCluster runs measure on a new Moldau cluster in a directory with the given name. It does

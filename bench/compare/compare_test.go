@@ -102,7 +102,7 @@ func TestFloorAlone(t *testing.T) {
 		t.Skip("CPU times come from /proc")
 	}
 	var out, progress bytes.Buffer
-	args := strings.Fields("-only floor -reps 1 -mib 2 -seconds 2 -warmup 10ms -o json -dir " + t.TempDir())
+	args := strings.Fields("-only floor -reps 1 -mib 2 -warmup 10ms -o json -dir " + t.TempDir())
 	if code := Run(args, &out, &progress); code != 0 {
 		t.Fatalf("code %d: %s", code, progress.String())
 	}

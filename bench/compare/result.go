@@ -37,22 +37,6 @@ var targets = []target{
 	{workload: "produce-zstd", metric: "CPU per GB", against: "kafka", factor: 0.9},
 	{workload: "fetch", metric: "CPU per GB", against: "kafka", factor: 1.1},
 	{workload: "fetch", metric: "CPU per GB", against: "floor", factor: 1.3},
-	// 50 clients that wait for the acknowledgement of each record.
-	{workload: "acks-50", metric: "CPU per record", against: "kafka", factor: 0.5},
-	// The same with flush.messages=1, on one partition and on 200.
-	{workload: "synced-50", metric: "rate", against: "kafka", factor: 10},
-	{workload: "synced-50-200", metric: "rate", against: "kafka", factor: 5},
-	// End-to-end latency at that many records per second.
-	{workload: "e2e-1000", metric: "p50", against: "kafka", factor: 0.5},
-	{workload: "e2e-1000", metric: "p99", against: "kafka", factor: 0.5},
-	{workload: "e2e-20000", metric: "p50", against: "kafka", factor: 0.5},
-	{workload: "e2e-20000", metric: "p99", against: "kafka", factor: 0.5},
-	// That many transactional producers; "synced" adds flush.messages=1.
-	{workload: "txn-1", metric: "p50", against: "kafka", factor: 0.1},
-	{workload: "txn-20", metric: "rate", against: "kafka", factor: 5},
-	{workload: "txn-20", metric: "CPU per transaction", against: "kafka", factor: 0.3},
-	{workload: "synced-txn-20", metric: "rate", against: "kafka", factor: 5},
-	{workload: "synced-txn-20", metric: "CPU per transaction", against: "kafka", factor: 0.3},
 	{workload: "tls-produce", metric: "CPU per GB", against: "kafka", factor: 0.5},
 	{workload: "tls-fetch", metric: "CPU per GB", against: "kafka", factor: 0.5},
 	// 5,000 open connections.

@@ -38,7 +38,7 @@ type options struct {
 	*subject.Flags // the flags of all benchmarks, such as -reps, -quick and -only
 	workloads      string
 	chartPath      string
-	mib, seconds   int
+	mib            int
 	warmup         time.Duration
 	tls            bool
 }
@@ -80,18 +80,17 @@ func parse(args []string, stdout, stderr io.Writer) (*options, int) {
 		// The last arguments are the default of -only, which selects the brokers, and the help of
 		// -quick.
 		Flags: subject.NewFlags("compare", help, "moldau,kafka,floor",
-			"short run: one repetition, 256 MiB, short durations, Kafka not warmed up"),
+			"short run: one repetition, 256 MiB, Kafka not warmed up"),
 	}
 	o.StringVar(&o.workloads, "workloads", "", "comma-separated name prefixes of the workloads to run")
 	o.StringVar(&o.chartPath, "chart", "", "also write an SVG chart of CPU and memory usage to this file")
 	o.BoolVar(&o.tls, "tls", false, "start Moldau and Kafka with TLS, and run the tls- workloads instead of the others")
 	o.IntVar(&o.mib, "mib", 1024, "MiB written by each produce workload, before compression")
-	o.IntVar(&o.seconds, "seconds", 6, "duration of the time-based workloads, in seconds")
 	o.DurationVar(&o.warmup, "warmup", subject.DefaultWarmupLimit, subject.WarmupUsage)
-	const limits = "-mib must be at least 1, -seconds at least 2, and the floor has no TLS"
+	const limits = "-mib must be at least 1, and the floor has no TLS"
 	code, ok := o.ParseArgs(args, stdout, stderr, limits, func() bool {
 		hasSubject := !o.tls || o.Only != "floor"
-		return o.mib >= 1 && o.seconds >= 2 && hasSubject
+		return o.mib >= 1 && hasSubject
 	})
 	if !ok {
 		return nil, code
@@ -103,7 +102,6 @@ func parse(args []string, stdout, stderr io.Writer) (*options, int) {
 	if o.Quick {
 		o.Reps = 1
 		o.mib = min(o.mib, 256)
-		o.seconds = 3
 		o.warmup = min(o.warmup, 3*time.Second)
 	}
 	return o, 0

@@ -20,7 +20,7 @@ type workload struct {
 	name, title string
 	// metrics lists the reported metrics in table order.
 	metrics []metric
-	spec    any // produceLoad, fetchLoad, acksLoad, endToEndLoad, transactionLoad or connectionsLoad
+	spec    any // produceLoad, fetchLoad or connectionsLoad
 }
 
 type (
@@ -32,21 +32,6 @@ type (
 	}
 	// fetchLoad reads back the output of an uncompressed, single-partition produceLoad.
 	fetchLoad struct{}
-	// acksLoad runs clients that each send one 100-byte record per request and wait for its
-	// acknowledgement. If synced is set, the topic has flush.messages=1, so records are on disk
-	// before they are acknowledged.
-	acksLoad struct {
-		clients, partitions int
-		synced              bool
-	}
-	// endToEndLoad sends at a fixed rate and measures how long records take to the consumer.
-	endToEndLoad struct{ rate float64 }
-	// transactionLoad runs clients that each commit transactions of one 100-byte record back to
-	// back. See acksLoad for synced.
-	transactionLoad struct {
-		clients int
-		synced  bool
-	}
 )
 
 // metric is a value derived from a measurement.
@@ -59,14 +44,8 @@ var (
 	cpuPerGB = metric{"CPU per GB", "s", func(m *measurement) float64 {
 		return m.cpu.Seconds() / (float64(m.Bytes) / 1e9)
 	}}
-	cpuPerRecord = metric{"CPU per record", "µs", func(m *measurement) float64 {
-		return m.cpu.Seconds() * 1e6 / float64(m.Records)
-	}}
-	cpuPerTxn    = metric{"CPU per transaction", "µs", cpuPerRecord.compute}
-	megabytes    = metric{"rate", "MB/s", func(m *measurement) float64 { return m.BytesPerSecond() / 1e6 }}
-	records      = metric{"rate", "records/s", func(m *measurement) float64 { return m.RecordsPerSecond() }}
-	transactions = metric{"rate", "transactions/s", records.compute}
-	resident     = metric{"resident memory", "MiB", func(m *measurement) float64 {
+	megabytes = metric{"rate", "MB/s", func(m *measurement) float64 { return m.BytesPerSecond() / 1e6 }}
+	resident  = metric{"resident memory", "MiB", func(m *measurement) float64 {
 		return float64(m.memory) / (1 << 20)
 	}}
 	p50 = metric{"p50", "ms", func(m *measurement) float64 { return m.Latency.Quantile(0.5).Seconds() * 1e3 }}
@@ -106,58 +85,10 @@ var workloads = []workload{
 		spec:    fetchLoad{},
 	},
 	{
-		name:    "acks-50",
-		title:   "50 clients that each wait for every 100-byte record's ack, acks=all",
-		metrics: []metric{cpuPerRecord, records, p50, p99},
-		spec:    acksLoad{clients: 50, partitions: 1},
-	},
-	{
-		name:    "synced-50",
-		title:   "the same with flush.messages=1: every ack waits for the disk",
-		metrics: []metric{records, p50, p99, cpuPerRecord},
-		spec:    acksLoad{clients: 50, partitions: 1, synced: true},
-	},
-	{
-		name:    "synced-50-200",
-		title:   "the same over 200 partitions",
-		metrics: []metric{records, p50, p99, cpuPerRecord},
-		spec:    acksLoad{clients: 50, partitions: 200, synced: true},
-	},
-	{
 		name:    "synced-produce",
 		title:   "1 KiB records in 64 KiB batches, acks=all, one partition, every ack waits for the disk",
 		metrics: []metric{megabytes, p50, p99, cpuPerGB},
 		spec:    produceLoad{partitions: 1, clients: 1, codec: "none", synced: true},
-	},
-	{
-		name:    "e2e-1000",
-		title:   "end to end at 1,000 records a second, one a millisecond",
-		metrics: []metric{p50, p99, cpuPerRecord},
-		spec:    endToEndLoad{rate: 1000},
-	},
-	{
-		name:    "e2e-20000",
-		title:   "end to end at 20,000 records a second, 20 a millisecond",
-		metrics: []metric{p50, p99, cpuPerRecord},
-		spec:    endToEndLoad{rate: 20000},
-	},
-	{
-		name:    "txn-1",
-		title:   "one client committing single-record transactions back to back; latency from begin to commit",
-		metrics: []metric{p50, p99, cpuPerTxn},
-		spec:    transactionLoad{clients: 1},
-	},
-	{
-		name:    "txn-20",
-		title:   "20 such clients",
-		metrics: []metric{transactions, p50, p99, cpuPerTxn},
-		spec:    transactionLoad{clients: 20},
-	},
-	{
-		name:    "synced-txn-20",
-		title:   "20 such clients on a topic with flush.messages=1",
-		metrics: []metric{transactions, p50, p99, cpuPerTxn},
-		spec:    transactionLoad{clients: 20, synced: true},
 	},
 }
 
@@ -244,10 +175,7 @@ func (w workload) measure(
 	// Retention and delayed file deletion are off, so that no background work disturbs a run.
 	partitions := 1
 	config := map[string]string{"retention.ms": "-1", "file.delete.delay.ms": "0"}
-	switch l := w.spec.(type) {
-	case produceLoad:
-		partitions = l.partitions
-	case acksLoad:
+	if l, ok := w.spec.(produceLoad); ok {
 		partitions = l.partitions
 	}
 	if w.synced() {
@@ -308,28 +236,17 @@ func awaitDeletion(ctx context.Context, s *subject.Subject, topic string) error 
 	}
 }
 
-// appliesTo reports whether s supports the workload. The minimal server "floor" supports neither
-// syncs nor transactions.
-func (w workload) appliesTo(s *subject.Subject) bool {
-	_, transactional := w.spec.(transactionLoad)
-	return (!w.synced() && !transactional) || s.Name != "floor"
-}
+// appliesTo reports whether s supports the workload. The minimal server "floor" does not sync.
+func (w workload) appliesTo(s *subject.Subject) bool { return !w.synced() || s.Name != "floor" }
 
 // synced reports whether every acknowledgement waits for the disk.
 func (w workload) synced() bool {
-	switch l := w.spec.(type) {
-	case produceLoad:
-		return l.synced
-	case acksLoad:
-		return l.synced
-	case transactionLoad:
-		return l.synced
-	}
-	return false
+	l, ok := w.spec.(produceLoad)
+	return ok && l.synced
 }
 
 // prepare sets up the workload and returns a function that runs it for d, or for the configured
-// size or duration if d is 0.
+// size if d is 0.
 func (w workload) prepare(
 	ctx context.Context, s *subject.Subject, o *options, topic string,
 ) (func(d time.Duration) (*loadgen.Report, error), error) {
@@ -355,39 +272,6 @@ func (w workload) prepare(
 				c.Passes = 0
 			}
 			return s.Endpoint.Consume(ctx, c)
-		}, nil
-	case acksLoad:
-		batch, err := loadgen.NewBatch(1 /* records */, 100 /* valueLen */, 0 /* no byte limit */, "none", sampleText())
-		return func(d time.Duration) (*loadgen.Report, error) {
-			p := loadgen.ProduceSpec{
-				Topic:                topic,
-				Batch:                batch,
-				Clients:              l.clients,
-				PartitionsPerRequest: 1,
-				Acks:                 -1,
-				Duration:             d,
-			}
-			if d == 0 {
-				p.Duration = time.Duration(o.seconds) * time.Second
-			}
-			return s.Endpoint.Produce(ctx, p)
-		}, err
-	case endToEndLoad:
-		return func(d time.Duration) (*loadgen.Report, error) {
-			// Ignore excludes the first second from the latencies.
-			e := loadgen.EndToEndSpec{Topic: topic, Rate: l.rate, Duration: d, Ignore: time.Second}
-			if d == 0 {
-				e.Duration = time.Duration(o.seconds) * time.Second
-			}
-			return s.Endpoint.EndToEnd(ctx, e)
-		}, nil
-	case transactionLoad:
-		return func(d time.Duration) (*loadgen.Report, error) {
-			t := loadgen.TransactionSpec{Topic: topic, Clients: l.clients, Value: sampleText()[:100], Duration: d}
-			if d == 0 {
-				t.Duration = time.Duration(o.seconds) * time.Second
-			}
-			return s.Endpoint.Transactions(ctx, t)
 		}, nil
 	}
 	return nil, fmt.Errorf("unknown workload type %T", w.spec)

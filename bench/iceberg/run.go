@@ -30,15 +30,11 @@ round, and memory is the peak of the process.
 
 It needs java and mvn. Moldau's CPU includes the merging of files after the last round.
 
--upsert measures Moldau alone, or beside the build of -baseline: two loads of -records keys, then an
-hour's work of 60 commits of ten changes and one maintenance, and a first start with 50 topics.
-
 Usage:
   bench iceberg [flags]
 
 Example:
   go run ./bench iceberg
-  go run ./bench iceberg -upsert -baseline /tmp/old/moldau
 `
 
 const (
@@ -50,8 +46,6 @@ const (
 type bench struct {
 	flags    *subject.Flags
 	records  int
-	isUpsert bool
-	baseline string
 	progress io.Writer
 	dir      string
 	broker   string
@@ -65,9 +59,6 @@ func Run(args []string, stdout, stderr io.Writer) int {
 	flags := subject.NewFlags("iceberg", usage, moldauName+","+apacheName, "short run: 50,000 records, one repetition")
 	b := &bench{flags: flags, progress: stderr}
 	flags.IntVar(&b.records, "records", 1_000_000, "records of each round")
-	flags.BoolVar(&b.isUpsert, "upsert", false, "measure upserts and many topics instead")
-	flags.StringVar(&b.baseline, "baseline", "",
-		"with -upsert, another build of moldau with its moldau-iceberg beside it")
 	code, ok := flags.ParseArgs(args, stdout, stderr, "-records must be positive", func() bool { return b.records > 0 })
 	if !ok {
 		return code
@@ -108,9 +99,6 @@ func (b *bench) run(ctx context.Context) (_ *subject.Metrics, err error) {
 		return nil, err
 	}
 	defer b.client.Close()
-	if b.isUpsert {
-		return b.compareUpserts(ctx)
-	}
 	return b.compareAppends(ctx)
 }
 
@@ -152,7 +140,7 @@ func (b *bench) measure(ctx context.Context, name string) error {
 		if err != nil {
 			return err
 		}
-		if err := b.produce(ctx, name, round*b.records, b.records, 1 /* step */); err != nil {
+		if err := b.produce(ctx, name, round*b.records, b.records); err != nil {
 			return err
 		}
 		if err := subject.Retry(ctx, func() error { return b.checkRows(name, (round+1)*b.records) }); err != nil {
@@ -172,7 +160,7 @@ func (b *bench) measure(ctx context.Context, name string) error {
 	var merging time.Duration
 	if name == moldauName && err == nil {
 		sink.Kill()
-		merging, err = b.runToEnd(b.flags.Moldau, name)
+		merging, err = b.runToEnd()
 	}
 	for _, cpu := range rounds {
 		b.cpu.Add(name, cpu.Seconds()+merging.Seconds()/float64(warmupRounds+b.flags.Reps))
@@ -180,15 +168,15 @@ func (b *bench) measure(ctx context.Context, name string) error {
 	return err
 }
 
-// produce writes count records, whose keys are a step apart.
-func (b *bench) produce(ctx context.Context, topic string, first, count, step int) error {
+// produce writes count records with consecutive keys.
+func (b *bench) produce(ctx context.Context, topic string, first, count int) error {
 	const format = `{"id":%d,"customer":"customer-%d","country":%q,"total":%d.%02d,"paid":%t,` +
 		`"page":"https://shop.example.com/products/%d?from=search"}`
 	countries := []string{"Austria", "Czechia", "Germany", "Poland"}
 	random := rand.New(rand.NewPCG(uint64(first), 0))
 	result := kgo.AbortingFirstErrPromise(b.client)
 	for i := range count {
-		id := first + i*step
+		id := first + i
 		value := fmt.Appendf(nil, format, id, random.IntN(100_000), countries[random.IntN(len(countries))],
 			random.IntN(500), random.IntN(100), random.IntN(2) == 0, random.IntN(5000))
 		b.client.Produce(ctx, &kgo.Record{Topic: topic, Key: []byte(strconv.Itoa(id)), Value: value}, result.Promise())

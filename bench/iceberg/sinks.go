@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"github.com/moldau/moldau/bench/subject"
@@ -44,32 +43,29 @@ iceberg.catalog.warehouse=%s
 func (b *bench) startSink(ctx context.Context, name string) (*subject.Process, error) {
 	switch name {
 	case moldauName:
-		return subject.Run(b.moldauSink(b.flags.Moldau, moldauName, "--commit-interval", "10s", "--no-maintenance"))
+		return subject.Run(b.moldauSink("--commit-interval", "10s", "--no-maintenance"))
 	case apacheName:
 		return b.startApacheSink(ctx)
 	}
 	return nil, fmt.Errorf("-only accepts %s and %s", moldauName, apacheName)
 }
 
-// moldauSink takes topics that are separated by commas.
-func (b *bench) moldauSink(program, topics string, flags ...string) *exec.Cmd {
-	command := exec.Command(program, "iceberg", "sink", "lake", "-b", b.broker, "--topics", topics,
+func (b *bench) moldauSink(flags ...string) *exec.Cmd {
+	command := exec.Command(b.flags.Moldau, "iceberg", "sink", "lake", "-b", b.broker, "--topics", moldauName,
 		"--warehouse", filepath.Join(b.dir, namespace))
 	command.Args = append(command.Args, flags...)
 	// These are the types that Apache's sink infers.
 	columns := []string{"id=long", "customer=string", "country=string", "total=double", "paid=boolean", "page=string"}
-	for topic := range strings.SplitSeq(topics, ",") {
-		for _, column := range columns {
-			command.Args = append(command.Args, "--column", topic+"."+column)
-		}
+	for _, column := range columns {
+		command.Args = append(command.Args, "--column", moldauName+"."+column)
 	}
 	command.Stderr = b.progress
 	return command
 }
 
 // runToEnd returns the CPU time of a sink that catches up, and then maintains its table.
-func (b *bench) runToEnd(program, topic string, flags ...string) (time.Duration, error) {
-	command := b.moldauSink(program, topic, append(flags, "--until", "end")...)
+func (b *bench) runToEnd() (time.Duration, error) {
+	command := b.moldauSink("--until", "end")
 	if err := command.Run(); err != nil {
 		return 0, err
 	}

@@ -196,13 +196,3 @@ func (p *pair) sendOnSchedule(ctx context.Context, start time.Time, count int) e
 	}
 	return outcome.Err()
 }
-
-func (p *pair) transactionRate(ctx context.Context, length time.Duration) (float64, error) {
-	report, err := p.source.Endpoint.Transactions(ctx, loadgen.TransactionSpec{
-		Topic:    transactionTopic,
-		Clients:  8,
-		Value:    make([]byte, 100),
-		Duration: length,
-	})
-	return report.RecordsPerSecond(), err
-}

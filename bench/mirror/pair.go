@@ -15,9 +15,8 @@ import (
 )
 
 const (
-	copiedTopic      = "events"
-	transactionTopic = "transfers"
-	partitions       = 4
+	copiedTopic = "events"
+	partitions  = 4
 )
 
 // mirrorMakerProperties has the settings for two single nodes. The others are the defaults, as in the mirror.
@@ -53,28 +52,22 @@ func (s *session) startPair(ctx context.Context) (_ *pair, err error) {
 			p.close()
 		}
 	}()
-	if p.source, err = p.startNode(ctx, "source", "destination"); err != nil {
+	if p.source, err = p.startNode(ctx, "source"); err != nil {
 		return nil, err
 	}
-	if p.destination, err = p.startNode(ctx, "destination", "source"); err != nil {
+	file := filepath.Join(p.dir, "source.properties")
+	if err := os.WriteFile(file, []byte("bootstrap.servers="+p.source.Endpoint.Address+"\n"), 0o600); err != nil {
+		return nil, err
+	}
+	if p.destination, err = p.startNode(ctx, "destination", "moldau.mirror.bench.config="+file); err != nil {
 		return nil, err
 	}
 	return p, p.source.Endpoint.CreateTopic(ctx, copiedTopic, partitions, nil /* config */)
 }
 
-// startNode starts a node that can mirror the other one, and writes the file by which the other finds it.
-func (p *pair) startNode(ctx context.Context, name, other string) (*subject.Subject, error) {
-	settings := []string{
-		"log.segment.bytes=134217728",
-		"moldau.mirror.bench.config=" + filepath.Join(p.dir, other+".properties"),
-	}
-	options := subject.Options{Moldau: p.binary, Settings: settings}
-	node, err := subject.Start(ctx, "moldau", options, filepath.Join(p.dir, name))
-	if err != nil {
-		return node, err
-	}
-	properties := "bootstrap.servers=" + node.Endpoint.Address + "\n"
-	return node, os.WriteFile(filepath.Join(p.dir, name+".properties"), []byte(properties), 0o600)
+func (p *pair) startNode(ctx context.Context, name string, settings ...string) (*subject.Subject, error) {
+	options := subject.Options{Moldau: p.binary, Settings: append(settings, "log.segment.bytes=134217728")}
+	return subject.Start(ctx, "moldau", options, filepath.Join(p.dir, name))
 }
 
 func (p *pair) close() {
@@ -103,21 +96,12 @@ func (p *pair) createMirror(ctx context.Context) error {
 	if _, err := p.command(ctx, "create", "bench", "--topics", copiedTopic, "--groups", ".*"); err != nil {
 		return err
 	}
-	return p.awaitSnapshot(ctx, time.Time{})
+	return p.awaitSnapshot(ctx)
 }
 
-func (p *pair) restartDestination(ctx context.Context) error {
-	launched := time.Now()
-	if err := p.destination.Launch(ctx); err != nil {
-		return err
-	}
-	return p.awaitSnapshot(ctx, launched)
-}
-
-// awaitSnapshot waits until the mirror has a snapshot from after the given time, which shows that
-// it works. A snapshot is a set of offsets that the mirror regularly takes for a consistent
-// failover.
-func (p *pair) awaitSnapshot(ctx context.Context, after time.Time) error {
+// awaitSnapshot waits until the mirror has a snapshot, which shows that it works. A snapshot is a
+// set of offsets that the mirror regularly takes for a consistent failover.
+func (p *pair) awaitSnapshot(ctx context.Context) error {
 	return subject.Retry(ctx, func() error {
 		out, err := p.command(ctx, "status", "bench", "-o", "json")
 		if err != nil {
@@ -127,8 +111,8 @@ func (p *pair) awaitSnapshot(ctx context.Context, after time.Time) error {
 		if err := json.Unmarshal(out, &status); err != nil {
 			return err
 		}
-		if !status.Snapshot.TakenAt.After(after) {
-			return fmt.Errorf("the mirror has no new snapshot: %s", out)
+		if status.Snapshot.TakenAt.IsZero() {
+			return fmt.Errorf("the mirror has no snapshot: %s", out)
 		}
 		return nil
 	})

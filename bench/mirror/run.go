@@ -1,7 +1,4 @@
-// Package mirror measures Moldau's built-in copying between clusters (a mirror) against MirrorMaker
-// 2. It also measures what the mirror's snapshots cost the source, which pauses its transaction
-// markers to take a consistent set of offsets, and the time of a promotion, which makes the copies
-// writable.
+// Package mirror measures Moldau's built-in copying between clusters (a mirror) against MirrorMaker 2.
 package mirror
 
 import (
@@ -20,11 +17,7 @@ import (
 )
 
 const usage = `mirror copies between two Moldau nodes, with a mirror and with MirrorMaker 2 (needs Java and Maven).
-
-  copy       CPU per GB and memory of the destination and the copier together, and the lag at 10 MB/s
-  snapshots  the source's transaction rate with and without the snapshots of a mirror
-  promote    the time to promote 1,000 partitions
-  reverse    the bytes that a mirror in the other direction transfers after a promotion
+It measures the CPU per GB and the memory of the destination and the copier together, and the lag at 10 MB/s.
 
 Usage:
   bench mirror [flags]
@@ -32,7 +25,6 @@ Usage:
 Examples:
   go run ./bench mirror -reps 1
   go run ./bench mirror -quick -only mirror
-  go run ./bench mirror -parts reverse -megabytes 1000
 `
 
 // The copiers.
@@ -41,17 +33,15 @@ const (
 	mirrorMaker = "mirrormaker"
 )
 
-// The targets. The first three are relative to MirrorMaker 2.
+// The targets are relative to MirrorMaker 2.
 const (
-	cpuRatioMax     = 0.2
-	memoryRatioMax  = 0.1
-	lagRatioMax     = 0.5
-	snapshotCostMax = 5 // percent
+	cpuRatioMax    = 0.2
+	memoryRatioMax = 0.1
+	lagRatioMax    = 0.5
 )
 
 type session struct {
 	*subject.Flags   // the flags of all benchmarks, such as -reps, -quick and -only (the copiers)
-	parts            string
 	megabytes        int64
 	duration, warmup time.Duration
 
@@ -65,25 +55,16 @@ type session struct {
 func Run(args []string, stdout, stderr io.Writer) int {
 	const quickHelp = "short run: one repetition of 50 MB and 1 second, without a warm-up"
 	s := &session{Flags: subject.NewFlags("mirror", usage, builtIn+","+mirrorMaker, quickHelp), progress: stderr}
-	s.StringVar(&s.parts, "parts", "copy,snapshots,promote,reverse", "the parts to run")
-	s.Int64Var(&s.megabytes, "megabytes", 2000, "how much is copied to measure the CPU time, and before a reversal")
-	s.DurationVar(&s.duration, "duration", 10*time.Second, "length of a measurement of the lag or of transactions")
+	s.Int64Var(&s.megabytes, "megabytes", 2000, "how much is copied to measure the CPU time")
+	s.DurationVar(&s.duration, "duration", 10*time.Second, "length of a measurement of the lag")
 	s.DurationVar(&s.warmup, "warmup", subject.DefaultWarmupLimit,
 		"the longest that MirrorMaker is warmed up, until its CPU cost is stable")
-	parts := map[string]func(context.Context) error{
-		"copy":      s.compareCopiers,
-		"snapshots": s.measureSnapshots,
-		"promote":   s.measurePromotion,
-		"reverse":   s.measureReversal,
-	}
 	isValid := func() bool {
-		isUnknownPart := func(part string) bool { return parts[part] == nil }
 		isUnknownCopier := func(name string) bool { return name != builtIn && name != mirrorMaker }
-		hasUnknown := slices.ContainsFunc(strings.Split(s.parts, ","), isUnknownPart) ||
-			slices.ContainsFunc(strings.Split(s.Only, ","), isUnknownCopier)
+		hasUnknown := slices.ContainsFunc(strings.Split(s.Only, ","), isUnknownCopier)
 		return !hasUnknown && s.megabytes > 0 && s.duration > 0
 	}
-	const constraints = "parts and subjects must be known, and sizes and durations positive"
+	const constraints = "subjects must be known, and sizes and durations positive"
 	if code, ok := s.ParseArgs(args, stdout, stderr, constraints, isValid); !ok {
 		return code
 	}
@@ -95,11 +76,11 @@ func Run(args []string, stdout, stderr io.Writer) int {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	err := s.run(ctx, parts)
+	err := s.run(ctx)
 	return s.PrintResult(&s.metrics, err, stdout, stderr)
 }
 
-func (s *session) run(ctx context.Context, parts map[string]func(context.Context) error) (err error) {
+func (s *session) run(ctx context.Context) (err error) {
 	if s.dir, err = os.MkdirTemp(s.Dir, "moldau-mirror-"); err != nil {
 		return err
 	}
@@ -110,15 +91,6 @@ func (s *session) run(ctx context.Context, parts map[string]func(context.Context
 			return err
 		}
 	}
-	for part := range strings.SplitSeq(s.parts, ",") {
-		if err := parts[part](ctx); err != nil {
-			return fmt.Errorf("%s: %w", part, err)
-		}
-	}
-	return nil
-}
-
-func (s *session) compareCopiers(ctx context.Context) error {
 	for name := range strings.SplitSeq(s.Only, ",") {
 		fmt.Fprintln(s.progress, "measuring", name)
 		if err := s.measureCopier(ctx, name); err != nil {
@@ -200,44 +172,5 @@ func (s *session) warmUp(ctx context.Context, p *pair, limit time.Duration) erro
 	if limit > 0 && !subject.IsStable(costs) {
 		fmt.Fprintln(s.progress, "NOT STABLE: the warm-up has reached its limit, so the ratios may be too favourable")
 	}
-	return nil
-}
-
-// measureSnapshots alternates between a running and a stopped destination. The mirror copies only an idle
-// topic, so the difference is the cost of the snapshots, which pause the markers of all topics.
-func (s *session) measureSnapshots(ctx context.Context) error {
-	fmt.Fprintln(s.progress, "measuring snapshots")
-	p, err := s.startPair(ctx)
-	if err != nil {
-		return err
-	}
-	defer p.close()
-	if err := p.source.Endpoint.CreateTopic(ctx, transactionTopic, partitions, nil /* config */); err != nil {
-		return err
-	}
-	if _, err := p.transactionRate(ctx, s.duration/5); err != nil { // creates the coordinator's topic
-		return err
-	}
-	if err := p.createMirror(ctx); err != nil {
-		return err
-	}
-	const with, without = "with snapshots", "without snapshots"
-	var rates subject.Runs
-	for _, variant := range slices.Repeat([]string{with, without, without, with}, s.Reps) {
-		p.destination.Crash()
-		if variant == with {
-			if err := p.restartDestination(ctx); err != nil {
-				return err
-			}
-		}
-		rate, err := p.transactionRate(ctx, s.duration)
-		if err != nil {
-			return err
-		}
-		rates.Add(variant, rate)
-	}
-	s.metrics.Add("transactions "+without, rates.Median[without], "/s")
-	s.metrics.Add("transactions "+with, rates.Median[with], "/s")
-	s.metrics.AtMost(snapshotCostMax, "cost of snapshots", 100*(1-rates.Ratio(with, without)), "%")
 	return nil
 }

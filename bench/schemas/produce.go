@@ -3,7 +3,6 @@ package schemas
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -24,21 +23,20 @@ func valueSizes() []int { return []int{1024, 100} }
 
 // A workload produces to the topic of a new broker, and returns the records per second.
 type workload struct {
-	name        string
-	topicConfig map[string]string
-	run         func(*node) (float64, error)
+	name string
+	run  func(*node) (float64, error)
 }
 
 // alternate runs the workloads in turn, each on an empty log, and returns their rates by name.
 func (s *session) alternate(ctx context.Context, workloads ...workload) (rates subject.Runs, err error) {
 	for range s.Reps {
 		for _, w := range workloads {
-			n, err := s.startNode(ctx, s.Moldau, true /* servesAPIs */)
+			n, err := s.startNode(ctx)
 			if err != nil {
 				return rates, err
 			}
 			var rate float64
-			err = loadgen.Cluster{Address: n.Address}.CreateTopic(ctx, topic, partitions, w.topicConfig)
+			err = loadgen.Cluster{Address: n.Address}.CreateTopic(ctx, topic, partitions, nil /* config */)
 			if err == nil {
 				rate, err = w.run(n)
 			}
@@ -99,42 +97,4 @@ func (s *session) compareProduce(ctx context.Context) error {
 		s.metrics.AtLeast(produceRatioMin, name+"ratio", rates.Ratio("HTTP", "native"), "x")
 	}
 	return nil
-}
-
-func (s *session) measureValidation(ctx context.Context) error {
-	for _, size := range valueSizes() {
-		run := func(n *node) (float64, error) {
-			value, err := newFramedValue(ctx, n, size)
-			if err != nil {
-				return 0, err
-			}
-			return s.produceNatively(ctx, n, value)
-		}
-		validation := map[string]string{"confluent.value.schema.validation": "true"}
-		rates, err := s.alternate(ctx,
-			workload{name: "off", run: run},
-			workload{name: "on", topicConfig: validation, run: run})
-		if err != nil {
-			return err
-		}
-		name := fmt.Sprintf("validation of %d bytes, ", size)
-		s.metrics.Add(name+"off", rates.Median["off"], "records/s")
-		s.metrics.Add(name+"on", rates.Median["on"], "records/s")
-		s.metrics.AtMost(validationCostMax, name+"cost", 100*(1-rates.Ratio("on", "off")), "%")
-	}
-	return nil
-}
-
-// newFramedValue registers a schema for the topic, and returns a value that begins with its ID.
-func newFramedValue(ctx context.Context, n *node, size int) ([]byte, error) {
-	r := registry{address: n.registry}
-	c, err := r.await(ctx)
-	if err != nil {
-		return nil, err
-	}
-	defer c.Close()
-	id, err := r.register(c, topic+"-value", avroSchema(0 /* any of the variants */))
-	value := make([]byte, size)
-	binary.BigEndian.PutUint32(value[1:], id) // after the magic byte, which is 0
-	return value, err
 }

@@ -101,7 +101,7 @@ func (s *session) measureRegistry(ctx context.Context, r registry, warmup time.D
 }
 
 func (s *session) compareRegistries(ctx context.Context) error {
-	n, err := s.startNode(ctx, s.Moldau, true /* servesAPIs */)
+	n, err := s.startNode(ctx)
 	if err != nil {
 		return err
 	}

@@ -1,5 +1,5 @@
-// Package schemas measures the schema registry against Apicurio Registry, produce over HTTP against the
-// Kafka protocol, the cost of schema ID validation, and what these features add to the start of a broker.
+// Package schemas measures the schema registry against Apicurio Registry, and produce over HTTP against
+// the Kafka protocol.
 package schemas
 
 import (
@@ -19,34 +19,28 @@ import (
 
 const usage = `schemas measures the schema registry and HTTP access, in these parts:
 
-  registry    lookups by ID and memory, against Apicurio Registry (needs Java and Maven)
-  produce     batches over HTTP, against the same batches over the Kafka protocol
-  validation  produce with and without schema ID validation
-  start       startup time and idle memory, against the build in -baseline
+  registry  lookups by ID and memory, against Apicurio Registry (needs Java and Maven)
+  produce   batches over HTTP, against the same batches over the Kafka protocol
 
 Usage:
   bench schemas [flags]
 
 Examples:
-  go run ./bench schemas -baseline /tmp/moldau-without-registry
-  go run ./bench schemas -quick -parts produce,validation
+  go run ./bench schemas -reps 1
+  go run ./bench schemas -quick -parts produce
 `
 
-// The targets. The first two are relative to Apicurio, the third to the Kafka protocol, and the
-// last two limit what the features add to the baseline.
+// The targets. The first two are relative to Apicurio, and the third to the Kafka protocol.
 const (
-	lookupRatioMin    = 5
-	memoryRatioMax    = 0.1
-	produceRatioMin   = 0.3
-	validationCostMax = 10 // percent
-	startMillisMax    = 5
-	idleMebibytesMax  = 3
+	lookupRatioMin  = 5
+	memoryRatioMax  = 0.1
+	produceRatioMin = 0.3
 )
 
 type session struct {
 	*subject.Flags   // the flags of all benchmarks, such as -reps, -quick and -moldau (the binary)
-	parts, baseline  string
-	schemas, starts  int
+	parts            string
+	schemas          int
 	duration, warmup time.Duration
 
 	dir      string
@@ -61,22 +55,18 @@ func Run(args []string, stdout, stderr io.Writer) int {
 		Flags:    subject.NewFlags("schemas", usage, subject.OnlyMoldau, quickHelp),
 		progress: stderr,
 	}
-	s.StringVar(&s.parts, "parts", "registry,produce,validation,start", "the parts to run")
-	s.StringVar(&s.baseline, "baseline", "", "a binary without these features; by default the same one with them off")
+	s.StringVar(&s.parts, "parts", "registry,produce", "the parts to run")
 	s.IntVar(&s.schemas, "schemas", 10_000, "schemas in each registry")
-	s.IntVar(&s.starts, "starts", 21, "starts of each binary")
 	s.DurationVar(&s.duration, "duration", 3*time.Second, "length of a measurement")
 	s.DurationVar(&s.warmup, "warmup", time.Minute, "how long Apicurio serves lookups before they are measured")
 	parts := map[string]func(context.Context) error{
-		"registry":   s.compareRegistries,
-		"produce":    s.compareProduce,
-		"validation": s.measureValidation,
-		"start":      s.measureStart,
+		"registry": s.compareRegistries,
+		"produce":  s.compareProduce,
 	}
 	isValid := func() bool {
 		isUnknown := func(part string) bool { return parts[part] == nil }
 		hasUnknownPart := slices.ContainsFunc(strings.Split(s.parts, ","), isUnknown)
-		return !hasUnknownPart && s.schemas > 0 && s.starts > 0 && s.duration > 0
+		return !hasUnknownPart && s.schemas > 0 && s.duration > 0
 	}
 	const constraints = "parts must be known, and counts and durations positive"
 	if code, ok := s.ParseArgs(args, stdout, stderr, constraints, isValid); !ok {
@@ -85,7 +75,6 @@ func Run(args []string, stdout, stderr io.Writer) int {
 	if s.Quick {
 		s.Reps = 1
 		s.schemas = 200
-		s.starts = 3
 		s.duration = time.Second
 		s.warmup = time.Second
 	}
@@ -123,17 +112,18 @@ type node struct {
 }
 
 // startNode returns when the broker is ready. The caller must close it.
-func (s *session) startNode(ctx context.Context, binary string, servesAPIs bool) (*node, error) {
+func (s *session) startNode(ctx context.Context) (*node, error) {
 	ports, err := subject.FreePorts(2)
 	if err != nil {
 		return nil, err
 	}
 	n := &node{registry: "127.0.0.1:" + ports[0], rest: "127.0.0.1:" + ports[1], dir: filepath.Join(s.dir, "data")}
-	settings := []string{"moldau.log.level=error"}
-	if servesAPIs {
-		settings = append(settings, "moldau.schema.registry.listener="+n.registry, "moldau.rest.listener="+n.rest)
+	settings := []string{
+		"moldau.log.level=error",
+		"moldau.schema.registry.listener=" + n.registry,
+		"moldau.rest.listener=" + n.rest,
 	}
-	if n.Moldau, err = subject.StartMoldau(binary, n.dir, settings...); err != nil {
+	if n.Moldau, err = subject.StartMoldau(s.Moldau, n.dir, settings...); err != nil {
 		return nil, err
 	}
 	if err := n.AwaitReady(ctx); err != nil {
@@ -149,42 +139,3 @@ func (n *node) close() {
 }
 
 func mebibytes(bytes int64) float64 { return float64(bytes) / (1 << 20) }
-
-// measureStart alternates between the binaries, so that both see the same disturbances.
-func (s *session) measureStart(ctx context.Context) error {
-	variants := []struct {
-		name, binary string
-		servesAPIs   bool
-	}{
-		{name: "baseline", binary: s.baseline},
-		{name: "off", binary: s.Moldau},
-		{name: "on and unused", binary: s.Moldau, servesAPIs: true},
-	}
-	if s.baseline == "" {
-		variants = variants[1:]
-	}
-	var times, memory subject.Runs
-	for range s.starts {
-		for _, v := range variants {
-			n, err := s.startNode(ctx, v.binary, v.servesAPIs)
-			if err != nil {
-				return err
-			}
-			times.Add(v.name, time.Since(n.Started).Seconds()*1000)
-			bytes, err := n.Memory()
-			n.close()
-			if err != nil {
-				return err
-			}
-			memory.Add(v.name, mebibytes(bytes))
-		}
-	}
-	base := variants[0].name
-	s.metrics.Add("time until ready, "+base, times.Median[base], "ms")
-	s.metrics.Add("idle memory, "+base, memory.Median[base], "MiB")
-	for _, v := range variants[1:] {
-		s.metrics.AtMost(startMillisMax, "added time, "+v.name, times.Median[v.name]-times.Median[base], "ms")
-		s.metrics.AtMost(idleMebibytesMax, "added memory, "+v.name, memory.Median[v.name]-memory.Median[base], "MiB")
-	}
-	return nil
-}

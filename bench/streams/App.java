@@ -75,7 +75,6 @@ public class App {
                 orders.join(customers, order -> order.substring(0, order.indexOf(' ')), (order, customer) -> order + " " + customer, TableJoined.as("join"))
                     .toStream().to(out, Produced.with(STRINGS, STRINGS));
             }
-            case "table" -> b.table(in, Consumed.with(STRINGS, STRINGS), Materialized.as("rows"));
             case "pipeline", "pipeline-standby" -> {
                 var records = b.stream(in, Consumed.with(STRINGS, STRINGS));
                 for (int i = 0; i < 3; i++) {

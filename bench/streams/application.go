@@ -46,7 +46,6 @@ func (c appConfig) String() string {
 // programs holds the compiled applications.
 type programs struct {
 	goBinaries map[string]string // path of the compiled app, by library
-	roots      map[string]string // source directory, by library
 	javaArgs   []string          // JVM arguments, ending with the class name
 	dir        string
 }
@@ -60,7 +59,7 @@ func build(ctx context.Context, dir string, o *options, libraries []string) (*pr
 	if err != nil {
 		return nil, err
 	}
-	p := &programs{dir: dir, goBinaries: make(map[string]string), roots: map[string]string{libMoldau: root}}
+	p := &programs{dir: dir, goBinaries: make(map[string]string)}
 	for _, library := range libraries {
 		switch library {
 		case libMoldau:
@@ -69,7 +68,7 @@ func build(ctx context.Context, dir string, o *options, libraries []string) (*pr
 				return nil, err
 			}
 		case libBaseline:
-			if p.roots[library], p.goBinaries[library], err = buildBaseline(ctx, o.baseline, dir); err != nil {
+			if p.goBinaries[library], err = buildBaseline(ctx, o.baseline, dir); err != nil {
 				return nil, err
 			}
 		case libKafka:

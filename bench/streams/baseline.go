@@ -13,16 +13,16 @@ import (
 const baselineTarget = 0.9
 
 // buildBaseline extracts a Git revision of this repository into dir, and compiles its application.
-// It returns the revision's root directory and the program.
-func buildBaseline(ctx context.Context, revision, dir string) (root, binary string, err error) {
-	root, err = subject.ExtractRevision(ctx, revision, dir)
+// It returns the path of the program.
+func buildBaseline(ctx context.Context, revision, dir string) (string, error) {
+	root, err := subject.ExtractRevision(ctx, revision, dir)
 	if err != nil {
-		return "", "", err
+		return "", err
 	}
-	binary = filepath.Join(dir, "baseline-app")
+	binary := filepath.Join(dir, "baseline-app")
 	build := exec.CommandContext(ctx, "go", "build", "-C", root, "-ldflags=-s -w", "-o", binary, "./bench/streams/app")
 	if out, err := build.CombinedOutput(); err != nil {
-		return "", "", fmt.Errorf("build revision %s: %w\n%s", revision, err, out)
+		return "", fmt.Errorf("build revision %s: %w\n%s", revision, err, out)
 	}
-	return root, binary, nil
+	return binary, nil
 }

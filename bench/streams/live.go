@@ -108,7 +108,7 @@ func (failover) measure(ctx context.Context, t *trial) (m measurement, err error
 }
 
 // livePeriod returns the duration of each phase of a live workload.
-func (t *trial) livePeriod() time.Duration { return time.Duration(min(t.seconds, 15)) * time.Second }
+func (t *trial) livePeriod() time.Duration { return time.Duration(t.seconds) * time.Second }
 
 // startLive starts an application and waits until it has read its table.
 func (t *trial) startLive(ctx context.Context, topology string) (*application, error) {

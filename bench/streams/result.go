@@ -16,37 +16,23 @@ import (
 type metric string
 
 const (
-	rate      metric = "records/s"
-	cpu       metric = "CPU s for a million records"
-	broker    metric = "broker CPU s for a million records"
-	peak      metric = "peak memory, MiB"
-	growth    metric = "peak memory, last quarter / second quarter" // of the run
-	seconds   metric = "s"                                          // from a restart to the first commit
-	stateless metric = "records/s without state"
-	windowed  metric = "records/s in windows"
-
-	// The time to process a backlog with two and with twelve months of event time.
-	twoMonths    metric = "s for two months"
-	twelveMonths metric = "s for twelve months"
-	slowdown     metric = "twelve months / two months"
+	rate   metric = "records/s"
+	cpu    metric = "CPU s for a million records"
+	broker metric = "broker CPU s for a million records"
+	peak   metric = "peak memory, MiB"
 
 	medianLatency metric = "median latency, ms"
 	tailLatency   metric = "99th percentile, ms"
 	settlingCPU   metric = "CPU while becoming idle, % of a core"
 	idleCPU       metric = "idle CPU, % of a core"
 	resumeTime    metric = "s until results resume"
-
-	offsetBytes metric = "kB in __consumer_offsets for 30 s"
 )
 
 // absoluteMetrics lists the metrics whose targets are never relative to Kafka Streams.
 var absoluteMetrics = []metric{idleCPU, resumeTime}
 
 // metrics lists all metrics in output order.
-var metrics = []metric{
-	rate, cpu, broker, peak, growth, seconds, stateless, windowed, twoMonths, twelveMonths, slowdown,
-	medianLatency, tailLatency, settlingCPU, idleCPU, resumeTime, offsetBytes,
-}
+var metrics = []metric{rate, cpu, broker, peak, medianLatency, tailLatency, settlingCPU, idleCPU, resumeTime}
 
 // measurement holds the metrics of one run.
 type measurement map[metric]float64
@@ -69,8 +55,7 @@ func (m measurement) String() string {
 	return strings.Join(all, ", ")
 }
 
-// target is a goal for Moldau: a ratio to Kafka Streams, or an absolute value for absoluteMetrics
-// and for a workload that only Moldau runs (moldauOnly).
+// target is a goal for Moldau: a ratio to Kafka Streams, or an absolute value for absoluteMetrics.
 type target struct {
 	metric  metric
 	value   float64
@@ -117,11 +102,11 @@ func (r *result) addRun(w workload, library string, s appConfig, m measurement) 
 		x := r.row(w.name, w.title, name)
 		x.Add(library, v)
 		x.Setting[library] = s.String()
-		if name == rate || name == stateless || name == windowed {
+		if name == rate {
 			x.BaselineRatio = x.Runs.Ratio(libMoldau, libBaseline)
 		}
 		if i := slices.IndexFunc(w.targets, func(b target) bool { return b.metric == name }); i >= 0 {
-			x.checkTarget(w.targets[i], w.moldauOnly || slices.Contains(absoluteMetrics, name))
+			x.checkTarget(w.targets[i], slices.Contains(absoluteMetrics, name))
 		}
 	}
 }

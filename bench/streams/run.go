@@ -67,15 +67,14 @@ func parse(args []string, stdout, stderr io.Writer) (*options, int) {
 	}
 	o := &options{
 		Flags: subject.NewFlags("streams", help, "moldau,kafka",
-			"short run of five minutes: one repetition, fewer records, one Kafka Streams configuration"),
+			"short run: one repetition, fewer records, one Kafka Streams configuration"),
 	}
 	o.StringVar(&o.workloads, "workloads", "", "comma-separated name prefixes of the workloads to run")
 	// Unlike the other benchmarks, this one leaves the heap size to the JVM by default.
 	o.SetDefault("heap", "")
 	o.StringVar(&o.baseline, "baseline", "", "Git revision of an older streams library to compare with")
 	o.IntVar(&o.records, "records", 2_000_000, "number of records to measure, after a warm-up with a quarter as many")
-	o.IntVar(&o.seconds, "seconds", 240,
-		"duration of the soak workload, in seconds; each phase of latency takes as long, up to 15")
+	o.IntVar(&o.seconds, "seconds", 15, "duration of each phase of the latency workload, in seconds")
 	code, ok := o.ParseArgs(args, stdout, stderr, "-records must be at least 1000, -seconds at least 4", func() bool {
 		return o.records >= 1000 && o.seconds >= 4
 	})
@@ -85,7 +84,6 @@ func parse(args []string, stdout, stderr io.Writer) (*options, int) {
 	if o.Quick {
 		o.Reps = 1
 		o.records = min(o.records, 1_000_000)
-		o.seconds = min(o.seconds, 60)
 	}
 	return o, 0
 }
@@ -169,7 +167,7 @@ func runWorkload(
 			name:          fmt.Sprintf("%s-%s-%d", w.name, library, runs),
 			records:       o.records,
 			seconds:       o.seconds,
-			hasLargeState: !o.Quick, // the restore and takeover workloads build larger stores
+			hasLargeState: !o.Quick, // the restore workload builds a larger store
 		}
 		timeout := 10 * time.Minute
 		if o.Quick {
@@ -200,11 +198,10 @@ func compare(
 		libBaseline: {Threads: r.CPUs},
 		libKafka:    kafkaConfigs[0],
 	}
-	compared := slices.Contains(libraries, libKafka) && !w.moldauOnly
 	if w.untuned { // the zero appConfig selects a library's defaults
 		clear(best)
 	}
-	if compared && !o.Quick && !w.untuned {
+	if slices.Contains(libraries, libKafka) && !o.Quick && !w.untuned {
 		var bestRate float64
 		for _, s := range kafkaConfigs {
 			m, err := runTrial(libKafka, s)
@@ -218,9 +215,6 @@ func compare(
 	}
 	for range o.Reps {
 		for _, library := range libraries {
-			if library == libKafka && !compared {
-				continue
-			}
 			m, err := runTrial(library, best[library])
 			if library == libBaseline && errors.Is(err, errUnknownTopology) {
 				continue // the older revision lacks this workload

@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"math/rand/v2"
-	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -131,56 +130,4 @@ func (g generator) fill(ctx context.Context, t *trial, topic string, records int
 		}
 	}
 	return nil
-}
-
-// takeover measures the time from restarting an application, which was killed while processing, to
-// its first commit.
-type takeover struct{}
-
-// takeoverRecords is the number of records that arrive while the application is down.
-const takeoverRecords = 100
-
-func (takeover) measure(ctx context.Context, t *trial) (m measurement, err error) {
-	rows := 256 << 10 // of 1 KiB each
-	if t.hasLargeState {
-		rows = 2 << 20
-	}
-	rows = min(rows, t.records)
-	in := t.name + ".in"
-	if err := t.cluster.CreateTopic(ctx, in, partitions, nil); err != nil {
-		return nil, err
-	}
-	value := strings.Repeat("0123456789abcdef", 64)
-	f := keyed(sequence, value) // record n has the key n
-	if err := f.fill(ctx, t, in, rows); err != nil {
-		return nil, err
-	}
-	a, err := t.start("table")
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, a.cleanUp(ctx)) }()
-	if err := a.awaitCaughtUp(ctx, in); err != nil {
-		return nil, err
-	}
-	if err := f.fill(ctx, t, in, rows/2); err != nil { // overwrites the first half of the keys
-		return nil, err
-	}
-	a.Kill()
-	// With little state, the process may already have committed all records.
-	if err := f.fill(ctx, t, in, takeoverRecords); err != nil {
-		return nil, err
-	}
-	lagAtKill, err := a.lag(ctx, []string{in})
-	if err != nil {
-		return nil, err
-	}
-	started := time.Now()
-	if err := a.run(); err != nil {
-		return nil, err
-	}
-	if err := a.awaitLag(ctx, func(lag int64) bool { return lag < lagAtKill }, in); err != nil {
-		return nil, err
-	}
-	return measurement{seconds: time.Since(started).Seconds()}, nil
 }

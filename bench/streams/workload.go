@@ -17,10 +17,7 @@ type workload struct {
 		measure(ctx context.Context, t *trial) (measurement, error)
 	}
 	// targets are ratios to Kafka Streams, except for the absoluteMetrics.
-	targets []target
-	// moldauOnly is true if Kafka Streams has no equivalent or would take minutes. The targets are
-	// then absolute values instead of ratios.
-	moldauOnly bool
+	targets    []target
 	replicated bool // use three brokers and a replication factor of 3
 	untuned    bool // both libraries run with their default settings
 }
@@ -33,7 +30,7 @@ type trial struct {
 	library       string
 	name          string // application ID
 	records       int    // number of records to measure
-	seconds       int    // duration of the soak workload
+	seconds       int    // duration of each phase of the latency workload
 	hasLargeState bool   // build the large state stores, for which the targets are set
 }
 
@@ -129,28 +126,10 @@ var workloads = []workload{
 		},
 	},
 	{
-		// Events with three keys are joined with a stream that has a record per key and hour. The
-		// slowdown is the ratio of the two run times, at most 6 if time is linear in the input.
-		name: "hot-keys",
-		title: "two processes left-join a backlog with three keys and 340,000 records per year; " +
-			"compares twelve months with two",
-		spec:       hotKeys{},
-		targets:    []target{atMost(slowdown, 8)},
-		moldauOnly: true,
-	},
-	{
 		name:    "restore",
 		title:   "a store of 5,000,000 counts (3,000,000 with -quick) is read from its changelog",
 		spec:    restore{},
 		targets: []target{atLeast(rate, 2.5)},
-	},
-	{
-		name: "takeover",
-		title: "time to the first commit after killing and restarting a process with 2 GiB of state (256 MiB " +
-			"with -quick)",
-		spec:       takeover{},
-		targets:    []target{atMost(seconds, 2)},
-		moldauOnly: true,
 	},
 	{
 		name: "latency",
@@ -168,29 +147,6 @@ var workloads = []workload{
 		targets:    []target{atMost(resumeTime, 3)}, // seconds
 		replicated: true,
 		untuned:    true,
-	},
-	{
-		name:       "slow-topic",
-		title:      "three applications read five orders per second from four partitions, of which one is quiet",
-		spec:       slowTopic{},
-		targets:    []target{atMost(offsetBytes, 447)},
-		moldauOnly: true,
-		untuned:    true,
-	},
-	{
-		name: "soak",
-		title: "windowed word count and stream join for -seconds; " +
-			"compares memory in the last and the second quarter",
-		spec:       soak{},
-		targets:    []target{atMost(growth, 1.1)},
-		moldauOnly: true,
-	},
-	{
-		name:       "driver",
-		title:      "streamtest, without brokers: a stateless topology and a windowed count",
-		spec:       driver{},
-		targets:    []target{atLeast(stateless, 500_000), atLeast(windowed, 150_000)},
-		moldauOnly: true,
 	},
 }
 

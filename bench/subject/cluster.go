@@ -16,21 +16,9 @@ import (
 // three replicas and min.insync.replicas=2; all other settings are the defaults.
 type Cluster struct {
 	Name    string
-	Nodes   []*Subject    // the brokers under test; node ID i+1 is at index i
-	Binary  string        // that runs a node
-	Proxies []NodeProxies // by node; nil unless Options.Proxied is set
-}
-
-// NodeProxies are the proxies through which the other nodes reach one node.
-type NodeProxies struct{ Broker, Controller *Proxy }
-
-// Start starts both proxies.
-func (p NodeProxies) Start() error { return errors.Join(p.Broker.Start(), p.Controller.Start()) }
-
-// Stop stops both proxies.
-func (p NodeProxies) Stop() {
-	p.Broker.Stop()
-	p.Controller.Stop()
+	Nodes   []*Subject // the brokers under test; node ID i+1 is at index i
+	Binary  string     // that runs a node
+	Proxies []*Proxy   // in front of the inter-broker listener of each node, if Options.Proxied is set
 }
 
 // NodeDir returns the Subject.Dir of the node at an index of the cluster that StartCluster starts.
@@ -38,18 +26,10 @@ func NodeDir(dir, name string, index int) string {
 	return filepath.Join(dir, name, fmt.Sprint("node", index+1))
 }
 
-// nodePorts are the ports of one node. The last three are used only with proxies.
-type nodePorts struct{ client, controller, broker, brokerProxy, controllerProxy string }
+// nodePorts are the ports of one node. The last two are used only with proxies.
+type nodePorts struct{ client, controller, broker, brokerProxy string }
 
 func loopback(port string) string { return "127.0.0.1:" + port }
-
-// quorumAddress returns the address at which the other nodes reach the controller listener.
-func (p nodePorts) quorumAddress(proxied bool) string {
-	if proxied {
-		return loopback(p.controllerProxy)
-	}
-	return loopback(p.controller)
-}
 
 // listeners returns the settings of the node's listeners.
 func (p nodePorts) listeners(proxied bool) []string {
@@ -66,13 +46,6 @@ func (p nodePorts) listeners(proxied bool) []string {
 	}
 }
 
-func (p nodePorts) newProxies() NodeProxies {
-	return NodeProxies{
-		Broker:     &Proxy{address: loopback(p.brokerProxy), target: loopback(p.broker)},
-		Controller: &Proxy{address: loopback(p.controllerProxy), target: loopback(p.controller)},
-	}
-}
-
 // StartCluster starts a cluster of "moldau" or "kafka" with its data under dir, and waits until
 // all nodes respond. The caller must stop it.
 func StartCluster(ctx context.Context, name string, o Options, dir string) (*Cluster, error) {
@@ -81,7 +54,7 @@ func StartCluster(ctx context.Context, name string, o Options, dir string) (*Clu
 	if err != nil {
 		return nil, err
 	}
-	const portsPerNode = 5
+	const portsPerNode = 4
 	free, err := FreePorts(portsPerNode * nodes)
 	if err != nil {
 		return nil, err
@@ -89,9 +62,9 @@ func StartCluster(ctx context.Context, name string, o Options, dir string) (*Clu
 	var ports []nodePorts
 	var voters []string
 	for p := range slices.Chunk(free, portsPerNode) {
-		node := nodePorts{client: p[0], controller: p[1], broker: p[2], brokerProxy: p[3], controllerProxy: p[4]}
+		node := nodePorts{client: p[0], controller: p[1], broker: p[2], brokerProxy: p[3]}
 		ports = append(ports, node)
-		voters = append(voters, fmt.Sprintf("%d@%s", len(ports), node.quorumAddress(o.Proxied)))
+		voters = append(voters, fmt.Sprintf("%d@%s", len(ports), loopback(node.controller)))
 	}
 	c := &Cluster{Name: name, Binary: binary}
 	for i, p := range ports {
@@ -105,7 +78,7 @@ func StartCluster(ctx context.Context, name string, o Options, dir string) (*Clu
 		if !o.Proxied {
 			continue
 		}
-		c.Proxies = append(c.Proxies, p.newProxies())
+		c.Proxies = append(c.Proxies, &Proxy{address: loopback(p.brokerProxy), target: loopback(p.broker)})
 		if err := c.Proxies[i].Start(); err != nil {
 			c.Stop()
 			return nil, err

@@ -39,7 +39,7 @@ type Options struct {
 	Settings []string
 	// TLS encrypts the connections of clients. Only Start supports it, for Moldau and Kafka.
 	TLS bool
-	// Proxied puts the traffic between the nodes through proxies. Only StartCluster supports it.
+	// Proxied puts the traffic between the brokers through proxies. Only StartCluster supports it.
 	Proxied bool
 }
 

@@ -26,8 +26,7 @@ Usage:
   app ADDRESS NAME TOPOLOGY DIRECTORY WORKERS CACHE
 
 NAME is the application ID and the prefix of its topics: NAME.in, NAME.with and NAME.out.
-TOPOLOGY is count, windows, table-join, stream-join, foreign-key, hot-keys, soak, table, pipeline,
-pipeline-standby, revenue, fraud or sessions.
+TOPOLOGY is count, windows, table-join, stream-join, foreign-key, pipeline or pipeline-standby.
 DIRECTORY holds the state stores, and CACHE is the cache size in bytes.
 MOLDAU_PROFILE names a file for a CPU profile.
 `
@@ -82,11 +81,8 @@ func run(ctx context.Context, args []string) (err error) {
 		SimulatedTime: true, // a backlog may reach into the future
 		Logger:        slog.New(slog.NewTextHandler(os.Stderr, nil)),
 	}
-	switch args[2] {
-	case "pipeline-standby":
+	if args[2] == "pipeline-standby" {
 		config.StandbyReplicas = 1
-	case "revenue", "fraud", "sessions":
-		config.IdleTimeout = 0 // the default
 	}
 	app, err := streams.New(topology, config)
 	if err != nil {
@@ -96,7 +92,7 @@ func run(ctx context.Context, args []string) (err error) {
 }
 
 // build returns the named topology. It reads the topic NAME.in, and joins it with NAME.with if it
-// has a join. All but "table" write NAME.out.
+// has a join. It writes NAME.out.
 func build(topology, name string) (*streams.Topology, error) {
 	b := streams.NewBuilder()
 	in := name + ".in"
@@ -127,47 +123,8 @@ func build(topology, name string) (*streams.Topology, error) {
 			return order + " " + customer
 		},
 			streams.Named("join")).ToStream().To(out)
-	case "hot-keys":
-		// The value of an event is one of a few keys. The other side has a record per key and hour,
-		// so an event joins the one before it and the one after it. The grace period allows for
-		// events that the repartitioning has reordered.
-		keyFromValue := func(_, value string) string { return value }
-		events := streams.SelectKey(streams.Source(b, in, serde.String, serde.String), keyFromValue)
-		events = events.Repartition(streams.Named("by-value"))
-		hourlyRecords := streams.Source(b, with, serde.String, serde.String)
-		streams.LeftJoin(events, hourlyRecords, streams.Within(time.Hour, streams.Grace(24*time.Hour)),
-			func(event string, hourly streams.Opt[string]) string { return event + " " + hourly.String() }).To(out)
-	case "soak":
-		// Windows and a join, whose state must expire, show whether memory grows in a long run. The
-		// counts go to NAME.counts.
-		orders := streams.Source(b, in, serde.String, serde.String)
-		payments := streams.Source(b, with, serde.String, serde.String)
-		articles := streams.GroupBy(orders, func(_, article string) string { return article })
-		streams.CountWindows(articles, streams.Tumbling(time.Minute, streams.Grace(time.Minute)),
-			streams.Materialized("counts")).ToStream().To(name + ".counts")
-		both := streams.Join(orders, payments, streams.Within(5*time.Second), func(order, payment string) string {
-			return order + " " + payment
-		})
-		both.To(out)
-	case "table":
-		streams.TableSource(b, in, serde.String, serde.String, streams.Materialized("rows"))
 	case "pipeline", "pipeline-standby":
 		pipeline(b, in, with, out)
-	case "revenue":
-		regions := streams.TableSource(b, with, serde.String, serde.String, streams.Materialized("customers"))
-		orders := streams.Source(b, in, serde.String, serde.String)
-		sales := streams.JoinTable(orders, regions, func(_, region string) string { return region })
-		byRegion := streams.GroupBy(sales, func(_, region string) string { return region })
-		byRegion.Count(streams.Materialized("by-region")).ToStream().To(out)
-	case "fraud":
-		orders := streams.Source(b, in, serde.String, serde.String)
-		habits := orders.GroupByKey().Count(streams.Materialized("habits"))
-		streams.JoinTable(orders, habits, func(order string, n int64) string { return fmt.Sprint(order, n) }).To(out)
-	case "sessions":
-		byCustomer := streams.Source(b, in, serde.String, serde.String).GroupByKey()
-		visits := streams.Session(3*time.Second, streams.Grace(10*time.Second))
-		counts := streams.CountSessions(byCustomer, visits, streams.Materialized("visits"), streams.EmitFinal())
-		counts.ToStream().To(out)
 	default:
 		return nil, fmt.Errorf("unknown topology %q", topology)
 	}
