@@ -48,7 +48,6 @@ func (f flow) measure(ctx context.Context, t *trial) (m measurement, err error) 
 	if err := a.awaitCaughtUp(ctx, topics...); err != nil {
 		return nil, err
 	}
-	// resources takes a snapshot of the time, the CPU time so far and the peak memory.
 	from, err := a.resources(t)
 	if err != nil {
 		return nil, err

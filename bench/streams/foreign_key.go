@@ -49,7 +49,6 @@ func (foreignKey) measure(ctx context.Context, t *trial) (m measurement, err err
 	customerWrites := t.records / (ordersPerCustomerWrite + 1)
 	orders := tables.orderUpdates(warmup, warmup+t.records-customerWrites)
 	customers := tables.customerUpdates(uniform(customerRows), customerRows, customerRows+customerWrites)
-	// resources takes a snapshot of the time, the CPU time so far and the peak memory.
 	from, err := a.resources(t)
 	if err != nil {
 		return nil, err

@@ -174,7 +174,6 @@ const shutdownTimeout = 2 * time.Second
 // shutDown performs a controlled shutdown and then calls stopped.
 func (b *broker) shutDown(stopped func()) {
 	b.onStopped = stopped
-	// after schedules an event of this process, in virtual time.
 	b.after(0, b.lifecycle.BeginShutdown)
 	b.after(shutdownTimeout, b.stop)
 }

@@ -59,7 +59,6 @@ func (sim *simulation) submit(request kmsg.Request) bool {
 		return false
 	}
 	c.after(0, func() {
-		// Change appends the records that the function derives from head, the newest metadata.
 		c.metadata.Change(func(head *metadata.Image) (recs []staterecord.Record) {
 			switch request := request.(type) {
 			case *kmsg.CreateTopicsRequest:

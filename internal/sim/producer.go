@@ -43,8 +43,6 @@ const thinkTime = 250 * time.Millisecond
 func runIdempotentProducer(c *client, partitions []moldau.TopicPartition) {
 	p := &producer{client: c}
 	for !c.sim.finishing {
-		// ask calls the method on that broker over the simulated network, and waits for the
-		// response.
 		id, code := ask(c, c.randomBroker(), (*broker).allocateProducerID)
 		if code != errcode.None {
 			c.sleep(retryBackoff)

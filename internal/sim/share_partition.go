@@ -127,7 +127,6 @@ func (sp *sharePartition) askCoordinator(
 		to.executeShareState(request, respond)
 	}
 	to := b.leaderOf(coordinatorPartition(ident.ShareTopic))
-	// send runs serve on that broker, over the simulated network.
 	send(b.sim, b.process, to, serve, func(result staterecord.ShareResult, code errcode.Code) {
 		if sp.isCurrent() {
 			done(result, code)

@@ -79,7 +79,6 @@ func (a ACL) Resources() string {
 // matches.
 func (a ACL) Check() error {
 	switch {
-	// isKnown reports whether the value has an entry in the list of names.
 	case !isKnown(resourceNames, a.Resource) || a.Resource == AnyResource:
 		return fmt.Errorf("invalid resource type %s", a.Resource)
 	case a.Pattern != Literal && a.Pattern != Prefixed:

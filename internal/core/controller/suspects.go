@@ -34,7 +34,6 @@ func ReviewHealth(
 		brokers = append(brokers, h)
 	}
 	before := s.Verdict()
-	// Review updates the verdict, and returns the time until it must run again.
 	s.reviewAt = s.clock + s.detector.Review(brokers, s.clock)
 	s.reviewDue = false
 	if !reflect.DeepEqual(before.Suspects, s.Verdict().Suspects) {

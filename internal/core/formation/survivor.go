@@ -140,7 +140,6 @@ func (r *Recovery) Records(s *Survivor, founder ident.DirectoryID) iter.Seq[stat
 	for b := range s.Image.Brokers() {
 		changes = append(changes, &staterecord.FenceBroker{Broker: b.ID, Epoch: b.Epoch})
 	}
-	// Disown returns the records that make the tiered topics read-only.
 	changes = append(changes, controller.Disown(s.Image)...)
 	start := r.Start()
 	im, _ /* delta */ := s.Image.Apply(start.Offset-1, start.Epoch, changes)

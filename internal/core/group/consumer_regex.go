@@ -41,7 +41,6 @@ type RegexResult struct {
 // UpdateRegex stores the result of a background resolution, and bumps the group epoch if the topics
 // changed. The reply is a bool: false if no member subscribes to the expression any more.
 func (gs *Groups) UpdateRegex(now time.Time, to rsm.Ticket, id string, r *RegexResult) Output {
-	// runOp returns the records and replies that the function adds to op.
 	return gs.runOp(gs.getOrNew(id), now, func(op *groupOp) {
 		consumers := op.consumerOp()
 		subscribed := consumers.working.hasRegexSubscriber(r.Expression)

@@ -288,8 +288,6 @@ func (ib *imageBuilder) changePartition(r *staterecord.PartitionChange) {
 	if r.Recovering != staterecord.NoRecoveryChange {
 		p.Recovering = r.Recovering == leaderRecovering
 	}
-	// recordElection notes the leader epoch in p.Elections if the new leader is from outside the
-	// ISR.
 	p.recordElection(t.Partitions[r.Partition], r)
 	replace(&p.Replicas, r.Replicas)
 	replace(&p.ISR, r.ISR)

@@ -153,7 +153,6 @@ func (d *decision) nextVersion() (int32, *Error) {
 // removeReplacedVersions removes the soft-deleted versions of a schema that is registered again. It
 // keeps those that other schemas refer to, which could otherwise no longer be read.
 func (d *decision) removeReplacedVersions(id int32) {
-	// search.find returns a version that refers to the given one, or nil.
 	search := d.newReferrerSearch(true /* withDeleted */, nil /* ignoredVersions */)
 	for v := range d.state.VersionsWithID(d.subject, id) {
 		if v.Deleted && search.find(v) == nil {

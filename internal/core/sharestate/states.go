@@ -122,7 +122,6 @@ func apply(state *staterecord.ShareValue, r staterecord.ShareRecord) *staterecor
 		return r.Value
 	case r.Kind == staterecord.ShareSnapshotKind: // Kafka does not promise an order
 		snapshot := *r.Value
-		// combine sorts the batches, and resolves overlaps in favour of the higher delivery count.
 		snapshot.State.Batches = combine(slices.Clone(snapshot.State.Batches), snapshot.State.Start)
 		return &snapshot
 	case state == nil:

@@ -144,7 +144,6 @@ func (t *Table) Store(r Request, push Push) {
 	in.PushedAt = r.Now
 	in.Attributes = push.attributes
 	t.dropped += int64(push.dropped)
-	// merge adds pushed deltas to their sums, and replaces all other values.
 	t.setSeries(in, merge(in.Series, push.series))
 	for t.weight > t.weightMax {
 		t.shrink()
@@ -185,7 +184,6 @@ func (t *Table) touch(r Request) *instance {
 	}
 	client := r.Client
 	for _, text := range []*string{&client.ID, &client.Principal, &client.Software, &client.SoftwareVersion} {
-		// clip limits the length of a text that the client has chosen.
 		*text = clip(*text)
 	}
 	in := t.instances[instanceKey{client.Principal, client.InstanceID}]

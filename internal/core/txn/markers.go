@@ -117,8 +117,6 @@ func (t *txnOp) complete() {
 func (ts *Transactions) OnMarkersWritten(
 	now time.Time, ticket rsm.Ticket, m *Markers, written []moldau.TopicPartition,
 ) Output {
-	// step returns the records and replies that the function adds to t, and reschedules the ID's
-	// timer.
 	return ts.step(ts.find(m.ID), now, func(t *txnOp) {
 		t.reply(ticket, errcode.None)
 		if t.inFlight != m {

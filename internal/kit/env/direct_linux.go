@@ -127,8 +127,6 @@ func (d *DirectBuffer) Load(f File, off int64, n int) (b []byte, err error) {
 	// A goroutine woken by the network poller runs on the polling thread. If that thread blocks on
 	// the disk, all connections stall. Yielding makes the runtime start another thread.
 	runtime.Gosched()
-	// withDescriptor calls the function with the file's descriptor. The text names the operation in
-	// errors.
 	err = withDescriptor(of.File, "read past the page cache", func(shared int) error {
 		// Reopen the file, because O_DIRECT would affect all users of the shared descriptor. Use
 		// /proc, because the path may name another file by now.

@@ -80,7 +80,6 @@ func syncfsReportsErrors() bool {
 // WriteBack starts asynchronous writeback of f, so that many files are written in parallel before a
 // volume sync. It does not make anything durable.
 func WriteBack(f File) {
-	// osFile unwraps f to the file of the operating system, if there is one.
 	of, ok := osFile(f)
 	if !ok {
 		return

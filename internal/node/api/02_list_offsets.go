@@ -164,7 +164,6 @@ type offsetLookup struct {
 func (ol *offsetLookup) open(
 	c *server.Call, topic *metadata.Topic, whole *kmsg.ListOffsetsRequest,
 ) (code errcode.Code) {
-	// Hosted returns the local replica, whether it leads or follows.
 	ol.part, code = ol.handlers.Partitions.Hosted(topic, ol.req.Partition)
 	if code != errcode.None {
 		return code
@@ -179,7 +178,6 @@ func (ol *offsetLookup) open(
 	deadline := c.Arrived.Add(ol.handlers.Config.RequestTimeout)
 	leaderOnly := replica != debuggingReplica // -2, which tools use to ask a follower
 	clientEpoch := ident.LeaderEpoch(ol.req.CurrentLeaderEpoch)
-	// openLog waits for the log to load and validates the client's epoch.
 	log, leadership, code := ol.handlers.openLog(c, ol.part, clientEpoch, leaderOnly, deadline)
 	if code != errcode.None {
 		return code

@@ -47,7 +47,6 @@ func offsetFetch(h *Handlers, c *server.Call, req *kmsg.OffsetFetchRequest) serv
 	im := h.Metadata.Image()
 	results := make([]kmsg.OffsetFetchResponseGroup, len(req.Groups))
 	caller := *c // copied for authorization after the handler returns
-	// startFanOut starts one operation per group, and responds once each has called done.
 	return startFanOut(len(req.Groups), func(i int, done func()) (cancel func()) {
 		f := &offsetFetchOp{
 			handlers:      h,
@@ -83,8 +82,6 @@ func distinctOffsets(groups []kmsg.OffsetFetchRequestGroup) []kmsg.OffsetFetchRe
 			partial[g.Group] = seen
 		}
 		g.Topics = filter(g.Topics, func(t *kmsg.OffsetFetchRequestGroupTopic) bool {
-			// dropRepeats removes the partitions named before, and reports whether the whole entry
-			// is a repeat.
 			return !seen.dropRepeats(topic{t.Topic, t.TopicID}, &t.Partitions)
 		})
 		return !found || len(g.Topics) > 0

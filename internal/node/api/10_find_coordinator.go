@@ -100,7 +100,6 @@ func (h *Handlers) ensureOffsetsTopic(c *server.Call) {
 	if h.Metadata.Image().Topic(ident.OffsetsTopic) != nil {
 		return
 	}
-	// PrepareToBlock flushes the buffered responses. The context ends when the connection closes.
 	h.createInternalTopic(server.ContextUntil(c.PrepareToBlock()), ident.OffsetsTopic)
 }
 

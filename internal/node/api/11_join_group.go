@@ -38,9 +38,6 @@ func joinGroup(h *Handlers, c *server.Call, req *kmsg.JoinGroupRequest) server.P
 		}
 		return resp
 	}
-	// handleGroupRequest authorizes the request and runs the command on the group's coordinator,
-	// where the ticket identifies the waiting caller. Writes rejects it while the coordinator's log
-	// accepts no records.
 	return handleGroupRequest(h, c, req.Group, coordinator.Writes, reject,
 		func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			return g.Join(now, ticket, client, req, memberIDSuffix)

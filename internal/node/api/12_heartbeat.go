@@ -43,9 +43,6 @@ func heartbeat(h *Handlers, c *server.Call, req *kmsg.HeartbeatRequest) server.P
 			return g.HeartbeatWithWatch(now, ticket, req, watch)
 		}
 	}
-	// handleGroupRequest authorizes the request and runs the command on the group's coordinator,
-	// where the ticket identifies the waiting caller. MostlyReads lets it run even while the
-	// coordinator's log accepts no records.
 	return handleGroupRequest(h, c, req.Group, coordinator.MostlyReads, reject, command)
 }
 

@@ -24,9 +24,6 @@ func leaveGroup(h *Handlers, c *server.Call, req *kmsg.LeaveGroupRequest) server
 	reject := func(code errcode.Code) *kmsg.LeaveGroupResponse {
 		return &kmsg.LeaveGroupResponse{ErrorCode: int16(code)}
 	}
-	// handleGroupRequest authorizes the request and runs the command on the group's coordinator,
-	// where the ticket identifies the waiting caller. Writes rejects it while the coordinator's log
-	// accepts no records.
 	return handleGroupRequest(h, c, req.Group, coordinator.Writes, reject,
 		func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			return g.Leave(now, ticket, req)

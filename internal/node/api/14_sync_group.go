@@ -34,9 +34,6 @@ func syncGroup(h *Handlers, c *server.Call, req *kmsg.SyncGroupRequest) server.P
 	if c.Version >= 5 && (req.ProtocolType == nil || req.Protocol == nil) {
 		return respondNow(reject(errcode.InconsistentGroupProtocol), c.Version)
 	}
-	// handleGroupRequest authorizes the request and runs the command on the group's coordinator,
-	// where the ticket identifies the waiting caller. Writes rejects it while the coordinator's log
-	// accepts no records.
 	return handleGroupRequest(h, c, req.Group, coordinator.Writes, reject,
 		func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			return g.Sync(now, ticket, req)

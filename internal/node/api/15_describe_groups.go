@@ -31,7 +31,6 @@ func describeGroups(h *Handlers, c *server.Call, req *kmsg.DescribeGroupsRequest
 	version := c.Version
 	// The journal is the history of a group's rebalances.
 	wantsJournal := wire.TaggedField(&req.UnknownTags, wire.JournalTag) != nil
-	// startFanOut starts one operation per group, and responds once each has called done.
 	return startFanOut(len(req.Groups), func(i int, done func()) (cancel func()) {
 		out := &resp.Groups[i]
 		reject := func(code errcode.Code) {

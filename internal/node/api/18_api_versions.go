@@ -35,7 +35,6 @@ func apiVersions(h *Handlers, c *server.Call) server.Pending {
 		}
 		return respondNow(resp, 0 /* version */)
 	}
-	// decodeBudget limits the memory that decoding a body of this size may allocate.
 	req, err := wire.Decode(c.Key, c.Version, c.Body, decodeBudget(len(c.Body)))
 	if err != nil {
 		return server.CloseConnection(fmt.Errorf("malformed ApiVersions request, version %d: %w", c.Version, err))

@@ -47,8 +47,6 @@ func createTopics(h *Handlers, c *server.Call, req *kmsg.CreateTopicsRequest) se
 	// The meter charges the new partitions to the client's controller_mutation_rate quota.
 	mutations := h.newMutationMeter(c, quotaErrorVersion)
 	env.AdmitMutation = mutations.admit
-	// changeMetadata runs the function on this node's controller, with its latest metadata as head,
-	// and responds once the returned records are committed.
 	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.CreateTopicsResponse, []staterecord.Record) {
 		resp, recs := controller.CreateTopics(head, req, env)
 		resp.ThrottleMillis = mutations.throttleMillis()

@@ -47,8 +47,6 @@ func deleteTopics(h *Handlers, c *server.Call, req *kmsg.DeleteTopicsRequest) se
 	mutations := h.newMutationMeter(c, quotaErrorVersion)
 	env.AdmitMutation = mutations.admit
 	originals := c.OriginalTopics
-	// changeMetadata runs the function on this node's controller, with its latest metadata as head,
-	// and responds once the returned records are committed.
 	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.DeleteTopicsResponse, []staterecord.Record) {
 		rejected = append(rejected, spareRecreatedTopics(head, req, originals)...)
 		resp, recs := controller.DeleteTopics(head, req, env)

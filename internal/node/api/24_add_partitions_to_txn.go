@@ -54,7 +54,6 @@ func addPartitionsToTxn(h *Handlers, c *server.Call, req *kmsg.AddPartitionsToTx
 	}
 	im := h.Metadata.Image()
 	ops := make([]*addPartitionsOp, len(req.Transactions))
-	// startFanOut starts the operations that the response waits for. Each calls done when it ends.
 	return startFanOut(len(ops), func(i int, done func()) (cancel func()) {
 		ops[i] = h.newAddPartitionsOp(c, im, &req.Transactions[i], txnVersion)
 		return ops[i].start(h, done)
@@ -163,8 +162,6 @@ func (op *addPartitionsOp) appendResults(resp *kmsg.AddPartitionsToTxnResponse, 
 				code = op.code
 			}
 			const producerFencedVersion = 2 // the first that knows PRODUCER_FENCED
-			// fencedCode returns INVALID_PRODUCER_EPOCH instead of PRODUCER_FENCED to older
-			// versions.
 			code = fencedCode(code, version, producerFencedVersion)
 			topic.Partitions = append(topic.Partitions, kmsg.AddPartitionsToTxnResponseTransactionTopicPartition{
 				Partition: index,

@@ -55,8 +55,6 @@ func addOffsetsToTxn(h *Handlers, c *server.Call, req *kmsg.AddOffsetsToTxnReque
 					code = codes[0] // of the only partition
 				}
 				const producerFencedVersion = 2 // the first that knows PRODUCER_FENCED
-				// fencedCode returns INVALID_PRODUCER_EPOCH instead of PRODUCER_FENCED to older
-				// versions.
 				resp.ErrorCode = int16(fencedCode(code, req.Version, producerFencedVersion))
 				done()
 			})

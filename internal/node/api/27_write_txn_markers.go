@@ -50,7 +50,6 @@ func writeTxnMarkers(h *Handlers, c *server.Call, req *kmsg.WriteTxnMarkersReque
 		h.awaitMarkerPartitions(c, req)
 	}
 	resp := kmsg.NewPtrWriteTxnMarkersResponse()
-	// startFanOut starts the operations that the response waits for. Each calls done when it ends.
 	return startFanOut(len(req.Markers), func(i int, done func()) (cancel func()) {
 		m := &req.Markers[i]
 		resp.Markers = append(resp.Markers, kmsg.WriteTxnMarkersResponseMarker{ProducerID: m.ProducerID})

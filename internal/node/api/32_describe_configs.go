@@ -42,7 +42,6 @@ func describeConfigs(h *Handlers, c *server.Call, req *kmsg.DescribeConfigsReque
 		rejected = append(rejected, out)
 		return true
 	})
-	// controllerEnv supplies this node's static config.
 	loggers := controller.Loggers(controller.LogLevel(h.LogLevel.Level()))
 	resp := controller.DescribeConfigs(h.Metadata.Image(), req, h.controllerEnv(), loggers)
 	resp.Resources = append(resp.Resources, rejected...)
@@ -68,13 +67,11 @@ func distinctConfigs(resources []kmsg.DescribeConfigsRequestResource) []kmsg.Des
 	}
 	complete := set[resource]{}              // the resources for which all keys were requested
 	partial := requested[resource, string]{} // the keys that were requested of each resource
-	// filter keeps the entries for which the function returns true.
 	return filter(resources, func(r *kmsg.DescribeConfigsRequestResource) bool {
 		id := resource{r.ResourceType, r.ResourceName}
 		if len(r.ConfigNames) == 0 {
 			return complete.add(id)
 		}
-		// dropRepeats removes the keys named before, and reports whether the entry adds nothing.
 		return !partial.dropRepeats(id, &r.ConfigNames)
 	})
 }

@@ -23,7 +23,6 @@ import (
 func deleteGroups(h *Handlers, c *server.Call, req *kmsg.DeleteGroupsRequest) server.Pending {
 	resp := kmsg.NewPtrDeleteGroupsResponse()
 	resp.Groups = make([]kmsg.DeleteGroupsResponseGroup, len(req.Groups))
-	// startFanOut starts the operations that the response waits for. Each calls done when it ends.
 	return startFanOut(len(req.Groups), func(i int, done func()) (cancel func()) {
 		out := &resp.Groups[i]
 		out.Group = req.Groups[i]

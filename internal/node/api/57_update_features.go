@@ -26,8 +26,6 @@ func updateFeatures(h *Handlers, c *server.Call, req *kmsg.UpdateFeaturesRequest
 	// head is the active controller's latest metadata. The response waits until the records that
 	// the command returns are committed.
 	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.UpdateFeaturesResponse, []staterecord.Record) {
-		// VoterVersions returns the highest level of the feature moldau.version that each voter of
-		// the metadata quorum supports.
 		return controller.UpdateFeatures(head, req, h.Metadata.VoterVersions())
 	})
 }

@@ -73,7 +73,6 @@ func envelope(h *Handlers, c *server.Call, req *kmsg.EnvelopeRequest) server.Pen
 		resp.ErrorCode = int16(code)
 		return respondNow(resp, c.Version)
 	}
-	// decodeBudget limits the memory that the decoded request may take.
 	innerReq, err := wire.Decode(inner.Key, inner.Version, inner.Body, decodeBudget(len(inner.Body)))
 	if err != nil {
 		resp.ErrorCode = int16(errcode.InvalidRequest)

@@ -23,8 +23,6 @@ func describeProducers(h *Handlers, c *server.Call, req *kmsg.DescribeProducersR
 	im := h.Metadata.Image()
 	seen := requested[string, int32]{}
 	for _, t := range req.Topics {
-		// dropRepeats removes the partitions named before, and reports whether the entry adds
-		// nothing.
 		if seen.dropRepeats(t.Topic, &t.Partitions) {
 			continue
 		}

@@ -26,7 +26,6 @@ func describeTransactions(h *Handlers, c *server.Call, req *kmsg.DescribeTransac
 	resp := kmsg.NewPtrDescribeTransactionsResponse()
 	resp.TransactionStates = make([]kmsg.DescribeTransactionsResponseTransactionState, len(req.TransactionalIDs))
 	caller := *c // copied for authorization after the handler returns
-	// startFanOut starts the operations that the response waits for. Each calls done when it ends.
 	return startFanOut(len(req.TransactionalIDs), func(i int, done func()) (cancel func()) {
 		id := req.TransactionalIDs[i]
 		out := &resp.TransactionStates[i]

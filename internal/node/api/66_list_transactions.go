@@ -31,7 +31,6 @@ func listTransactions(h *Handlers, c *server.Call, req *kmsg.ListTransactionsReq
 	lists := make([][]kmsg.ListTransactionsResponseTransactionState, len(led))
 	codes := make([]errcode.Code, len(led))
 	caller := *c // copied for authorization after the handler returns
-	// startFanOut starts the operations that the response waits for. Each calls done when it ends.
 	queries := startFanOut(len(led), func(i int, done func()) (cancel func()) {
 		// MostlyReads marks a command that the coordinator also runs while it cannot append to its
 		// log. The ticket identifies this caller, to which the state machine may reply later.

@@ -25,7 +25,6 @@ func consumerGroupDescribe(h *Handlers, c *server.Call, req *kmsg.ConsumerGroupD
 	resp := kmsg.NewPtrConsumerGroupDescribeResponse()
 	resp.Groups = make([]kmsg.ConsumerGroupDescribeResponseGroup, len(req.Groups))
 	caller := *c // copied for authorization after the handler returns
-	// startFanOut starts the operations that the response waits for. Each calls done when it ends.
 	return startFanOut(len(req.Groups), func(i int, done func()) (cancel func()) {
 		out := &resp.Groups[i]
 		reject := func(code errcode.Code) {

@@ -20,6 +20,5 @@ import (
 
 func removeRaftVoter(h *Handlers, c *server.Call, req *kmsg.RemoveRaftVoterRequest) server.Pending {
 	v := quorum.Voter{ID: ident.BrokerID(req.VoterID), Directory: req.VoterDirectoryID}
-	// changeVoters authorizes and validates the request, calls RemoveVoter and responds.
 	return h.changeVoters(c, req, req.ClusterID, v, h.RemoveVoter)
 }

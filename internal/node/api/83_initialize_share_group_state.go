@@ -28,7 +28,6 @@ func initializeShareGroupState(h *Handlers, c *server.Call, req *kmsg.Initialize
 			})
 		}
 	}
-	// serveShareState authorizes the caller and runs the requests on the share coordinator.
 	return h.serveShareState(c, reqs, func(topics []shareTopicResults) kmsg.Response {
 		resp := kmsg.NewPtrInitializeShareGroupStateResponse()
 		for _, t := range topics {

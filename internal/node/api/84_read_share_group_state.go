@@ -26,7 +26,6 @@ func readShareGroupState(h *Handlers, c *server.Call, req *kmsg.ReadShareGroupSt
 			})
 		}
 	}
-	// serveShareState authorizes the caller and runs the requests on the share coordinator.
 	return h.serveShareState(c, reqs, func(topics []shareTopicResults) kmsg.Response {
 		resp := kmsg.NewPtrReadShareGroupStateResponse()
 		for _, t := range topics {

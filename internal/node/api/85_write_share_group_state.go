@@ -31,7 +31,6 @@ func writeShareGroupState(h *Handlers, c *server.Call, req *kmsg.WriteShareGroup
 			})
 		}
 	}
-	// serveShareState authorizes the caller and runs the requests on the share coordinator.
 	return h.serveShareState(c, reqs, func(topics []shareTopicResults) kmsg.Response {
 		resp := kmsg.NewPtrWriteShareGroupStateResponse()
 		for _, t := range topics {

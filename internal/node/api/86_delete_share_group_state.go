@@ -25,7 +25,6 @@ func deleteShareGroupState(h *Handlers, c *server.Call, req *kmsg.DeleteShareGro
 			})
 		}
 	}
-	// serveShareState authorizes the caller and runs the requests on the share coordinator.
 	return h.serveShareState(c, reqs, func(topics []shareTopicResults) kmsg.Response {
 		resp := kmsg.NewPtrDeleteShareGroupStateResponse()
 		for _, t := range topics {

@@ -27,7 +27,6 @@ func readShareGroupStateSummary(
 			})
 		}
 	}
-	// serveShareState authorizes the caller and runs the requests on the share coordinator.
 	return h.serveShareState(c, reqs, func(topics []shareTopicResults) kmsg.Response {
 		resp := kmsg.NewPtrReadShareGroupStateSummaryResponse()
 		for _, t := range topics {

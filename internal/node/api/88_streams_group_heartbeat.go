@@ -186,7 +186,6 @@ func (h *Handlers) createStreamsTopics(ctx context.Context, c *server.Call, id s
 	for _, t := range result.Missing {
 		topics = append(topics, h.streamsTopic(t))
 	}
-	// due limits how often the warning is logged for a topic.
 	if result.WereDeleted && h.internalTopicWarnings.due(topics[0].Topic, h.Env.Clock.Now()) {
 		h.Logger.Warn("internal topics of a streams group were deleted, and are created again without their "+
 			"records; reset the application to rebuild its state",

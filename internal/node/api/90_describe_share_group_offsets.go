@@ -45,7 +45,6 @@ func describeShareGroupOffsets(h *Handlers, c *server.Call, req *kmsg.DescribeSh
 	resp := kmsg.NewPtrDescribeShareGroupOffsetsResponse()
 	resp.Groups = make([]shareOffsetsGroup, len(groups))
 	used := make([][]group.SharePartition, len(groups)) // the partitions of each group, from its coordinator
-	// startFanOut starts one operation per group. Each calls done when it ends.
 	pending := startFanOut(len(groups), func(i int, done func()) (cancel func()) {
 		out := &resp.Groups[i]
 		out.GroupID = groups[i].GroupID

@@ -64,8 +64,6 @@ func (p *produceOp) addPartitions(c *server.Call, add *txn.Add) []errcode.Code {
 	wait := max(p.deadline.Sub(clock.Now()), minVerifyWait)
 	timer := clock.AfterFunc(wait, func() { close(timeout) })
 	defer timer.Stop()
-	// PrepareToBlock sends the buffered responses, and returns a channel that closes with the
-	// connection.
 	return p.handlers.addToTransaction(add, c.PrepareToBlock(), timeout)
 }
 

@@ -26,7 +26,6 @@ func (h *Handlers) describeQueue(
 	if len(req.Partitions) > wire.QueuePartitionsMax {
 		return nil, &adminop.Error{Code: errcode.InvalidRequest}
 	}
-	// PrepareToBlock sends the buffered responses. The context ends when the connection closes.
 	ctx, cancel := context.WithCancel(server.ContextUntil(c.PrepareToBlock()))
 	defer cancel()
 	timer := h.Env.Clock.AfterFunc(describeQueueWait, cancel)

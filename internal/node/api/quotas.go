@@ -26,7 +26,6 @@ func (h *Handlers) meterRequest(c *server.Call, handle handler) server.Pending {
 	if !ok || c.Key == wire.ApiVersions { // a client sends ApiVersions before it logs in
 		return handle(h, c)
 	}
-	// PerWindow returns what the quota allows in one quota window, and whether there is a quota.
 	if _, limited := h.Quotas.PerWindow(quota.Request, client); !limited {
 		return handle(h, c)
 	}

@@ -77,7 +77,6 @@ func (h *Handlers) executeShareState(
 	reqs []staterecord.ShareRequest,
 ) (results staterecord.ShareResults, commands *fanOut) {
 	results = make(staterecord.ShareResults, len(reqs))
-	// startFanOut starts one operation per request. Each calls done when it ends.
 	return results, startFanOut(len(reqs), func(i int, done func()) (cancel func()) {
 		h.ShareCoordinator.Execute(&reqs[i], func(r staterecord.ShareResult) {
 			results[i] = r

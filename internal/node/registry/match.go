@@ -198,7 +198,6 @@ func matchesApartFromText(cand *candidate, v *staterecord.RegistryVersion, s *st
 	if len(s.References) != len(cand.content.References) {
 		return false
 	}
-	// sourceOf qualifies each referenced subject with its context.
 	ours := staterecord.SchemaContent{References: sortedReferences(cand.content.References)}
 	theirs := staterecord.SchemaContent{References: sortedReferences(s.References)}
 	return slices.Equal(sourceOf(cand.subject, &ours).References, sourceOf(cand.subject, &theirs).References)

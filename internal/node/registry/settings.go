@@ -197,7 +197,6 @@ func (c *call) setConfig(scope string, config *registry.Config) (any, error) {
 		return nil, registry.Errorf(registry.InvalidConfig, "the config has more than %d bytes", metadataBytesMax)
 	}
 	command := &registry.Command{Subject: scope, SetConfig: &registry.SetConfig{Config: config}}
-	// execute has the controller carry out the command. The text is for the audit log.
 	_, err := c.execute(command, "set config "+string(encoded))
 	response := configRequest{Compatibility: config.Level, Config: *config}
 	response.Level = "" // this response has the level only under the name "compatibility"

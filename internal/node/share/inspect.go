@@ -274,7 +274,6 @@ func (sp *sharePartition) withBatch(
 	defer reader.Close()
 	var read logreader.Result
 	isDownloading := false
-	// Wait repeats the function after each wakeup, until it reports that it is complete.
 	reader.Wait(ctx.Done(), func(expired bool) (complete bool, missingBytes int) {
 		reader.Ready.Drain(nil /* into */) // resets the wakeup from the end of a download
 		reader.BeginAttempt()

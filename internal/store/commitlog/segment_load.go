@@ -63,7 +63,6 @@ func (s *segment) loadActive(sc *scanner) error {
 		return nil
 	}
 	const indexLimit = math.MaxInt32 // bytes
-	// load validates each entry with the function, which also gets the entry before it.
 	offsets, err := s.offsets.load(s.fsys, indexLimit, func(before, e offsetEntry, first bool) bool {
 		// The first batch, at position 0, never gets an entry.
 		isInSegment := e.pos > 0 && int64(e.pos) < s.size && e.rel >= 0

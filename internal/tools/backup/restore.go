@@ -135,8 +135,6 @@ func withReadOnlyTopics(recs []staterecord.Record) (changed []staterecord.Record
 	for t := range im.TieredTopics() {
 		topics = append(topics, t.Name)
 	}
-	// DisownAsCopy returns the metadata records with which a copy of a cluster gives up those
-	// objects.
 	return append(recs, controller.DisownAsCopy(im)...), topics
 }
 

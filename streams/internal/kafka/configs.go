@@ -19,7 +19,6 @@ func (c *Cluster) Configs(ctx context.Context, topics []string) (map[string]map[
 		resource := kmsg.DescribeConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic}
 		r.Resources = append(r.Resources, resource)
 	}
-	// requestAny asks further brokers while the first is silent, and returns the first result.
 	resp, err := requestAny[*kmsg.DescribeConfigsResponse](ctx, c, r)
 	if err != nil {
 		return nil, err

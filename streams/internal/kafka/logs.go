@@ -35,7 +35,6 @@ const (
 func (c *Cluster) Fetch(ctx context.Context, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
 	var mu sync.Mutex
 	var all []cluster.Fetched
-	// fanOut calls the function concurrently for each leader, with the items that it leads.
 	err := fanOut(ctx, c, from, positionPartition, func(to route, led []cluster.Position) error {
 		got, err := c.fetch(ctx, to, led, wait)
 		mu.Lock()

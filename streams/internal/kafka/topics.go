@@ -27,7 +27,6 @@ func (c *Cluster) metadata(ctx context.Context, topics []string) (*kmsg.Metadata
 		t.Topic = &name
 		r.Topics = append(r.Topics, t)
 	}
-	// requestAny asks further brokers while the first is silent, and returns the first result.
 	return requestAny[*kmsg.MetadataResponse](ctx, c, r)
 }
 

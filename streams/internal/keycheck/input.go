@@ -30,7 +30,6 @@ const (
 
 // Wrap returns a handler that checks the key of each record before it calls next.
 func Wrap[V any](t *taskrunner.Task, n *plan.Node, next func(*data.Message[V])) func(*data.Message[V]) {
-	// Once returns the task's value for a key, and creates it on first use.
 	c := taskrunner.Once(t, n.KeyCheck, func() *keyChecker { return openKeyChecker(t, n) })
 	if c == nil {
 		return next

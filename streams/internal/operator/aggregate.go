@@ -59,8 +59,6 @@ func aggregate(g aggregable, agg aggregator, o *Options) *Table {
 				dropped.Null(r.NullKey) // counts the record under its reason
 				return
 			}
-			// beginUpdateAt returns the key's row, after deleting it if its time to live has ended.
-			// It returns nil if the task has failed.
 			row := writer.beginUpdateAt(r.Key, r.Timestamp)
 			if row == nil {
 				return

@@ -148,7 +148,6 @@ func (m *asyncMapper) start(c *asyncCall, value data.Value) {
 			}
 		}
 		attempt := func() error { return m.call(ctx, c.out.Key, value, &c.out.Value) }
-		// Retry repeats a failed attempt as the Retries option and Config.OnFailure say.
 		c.err = retrier.Retry(attempt(), attempt)
 	})
 }

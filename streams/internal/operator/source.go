@@ -78,8 +78,6 @@ func initSource[V any](
 			if n.Source.DrainFirst {
 				process := next
 				next = func(r *data.Message[V]) {
-					// Drain completes the asynchronous calls, and returns the task's fatal error,
-					// if any.
 					if t.Drain() == nil {
 						process(r)
 					}

@@ -49,8 +49,6 @@ func (b *branch) matches(r *data.Record, o *Options) bool {
 	case b.predicate == nil:
 		return true
 	case r.NullValue:
-		// testTombstone calls the predicate with the zero value, and returns undecided if that
-		// panics.
 		return !o.PassNullValues && testTombstone(b.predicate, r.Key, false /* undecided */)
 	}
 	return b.predicate(r.Key, r.Value)

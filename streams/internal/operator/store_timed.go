@@ -13,10 +13,10 @@ import (
 )
 
 // timedStore implements WindowStore and SessionStore in one task. An entry is deleted when its end
-// is more than the retention before the watermark, the event time that all input has reached
-// (ST-48, ST-91). How far that trails a record depends on timing, so a read also omits the entries
-// that have expired by now, the timestamp of the processor's current record or timer. The cache
-// holds each entry as a span: its bounds with its value.
+// is more than the retention before the watermark (ST-48, ST-91). How far that trails a record
+// depends on timing, so a read also omits the entries that have expired by now, the timestamp of
+// the processor's current record or timer. The cache holds each entry as a span: its bounds with
+// its value.
 type timedStore struct {
 	cache.Spans
 	check *keycheck.WriteCheck     // may be nil

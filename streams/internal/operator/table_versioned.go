@@ -81,7 +81,6 @@ func versionedTableFromStream(s *Stream, n *plan.Node, latest *plan.Store, o *Op
 			if row == nil { // the task has failed
 				return nil
 			}
-			// UpdateHistory records an older version, or moves the current row to the history.
 			isLatest, err := versions.UpdateHistory(row, value, r.Timestamp)
 			if isLatest {
 				writer.set(row, value, r.Timestamp, r.Headers)

@@ -7,10 +7,10 @@ import (
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
-// Expired rows are deleted when the watermark, the event time that all input has reached, passes
-// their expiry by a grace period. When that happens depends on timing. A lookup or a processor
-// therefore decides by its own timestamp which rows have expired, whether or not they have been
-// deleted yet. A read behind the watermark may miss a deleted row that was alive at its timestamp.
+// Expired rows are deleted when the watermark passes their expiry by a grace period. When that
+// happens depends on timing. A lookup or a processor therefore decides by its own timestamp which
+// rows have expired, whether or not they have been deleted yet. A read behind the watermark may
+// miss a deleted row that was alive at its timestamp.
 
 // expiringReader reads a table whose stored rows may have expired in whole or in part. The embedded
 // reader has the rows as of the task's read time. Table joins read the stored rows instead, because

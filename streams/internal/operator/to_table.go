@@ -64,8 +64,6 @@ func tableFromStream(s *Stream, n *plan.Node, spec *plan.Store, o *Options) *Tab
 				dropped.NullKey()
 				return
 			}
-			// beginUpdateAt returns the key's row, after deleting it if its time to live has ended.
-			// It returns nil if the task has failed.
 			if row := writer.beginUpdateAt(r.Key, r.Timestamp); row != nil {
 				writer.set(row, data.SomeIf(r.Value, !r.NullValue), r.Timestamp, r.Headers)
 			}

@@ -2,12 +2,12 @@ package plan
 
 import "slices"
 
-// An expired row is deleted when the watermark, the event time that all input has reached, passes
-// its expiry. The place of its tombstone among the updates of other rows thus depends on timing.
-// This file rejects the lookups and aggregates that would depend on that. A lookup leaves out the
-// expired rows itself, also through Filter, MapTable and table joins, which compute their rows from
-// those of their parents. ToTable, GroupTable, TopN, Suppress and foreign-key joins cannot do that:
-// they learn of an expiry from its tombstone.
+// An expired row is deleted when the watermark passes its expiry. The place of its tombstone among
+// the updates of other rows thus depends on timing. This file rejects the lookups and aggregates
+// that would depend on that. A lookup leaves out the expired rows itself, also through Filter,
+// MapTable and table joins, which compute their rows from those of their parents. ToTable,
+// GroupTable, TopN, Suppress and foreign-key joins cannot do that: they learn of an expiry from its
+// tombstone.
 
 // expiryEffect says how a time to live shows in the output of a node. A higher value guarantees
 // less.

@@ -63,8 +63,7 @@ type Config struct {
 	// inputs.
 	ArrivalOrder bool
 	// IdleTimeout is the time without records after which an input partition no longer holds back
-	// the watermark, which is the event time that all input has reached. If it is 0, that is as
-	// soon as the partition has been processed to its end.
+	// the watermark. If it is 0, that is as soon as the partition has been processed to its end.
 	IdleTimeout time.Duration
 	// AdvanceWhenIdle lets the watermark follow the wall clock while all partitions are idle.
 	AdvanceWhenIdle bool

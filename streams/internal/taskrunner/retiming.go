@@ -4,9 +4,8 @@ import "github.com/moldau/moldau"
 
 // Retiming records whether a processor forwards records with earlier timestamps than those of its
 // input, for example because it takes them from the values. Such records may be far behind the
-// watermark, the event time that all input has reached. The event time of downstream operators then
-// follows only the records that they see. The same applies until the processor has forwarded its
-// first record.
+// watermark. The event time of downstream operators then follows only the records that they see.
+// The same applies until the processor has forwarded its first record.
 type Retiming struct{ state *moldau.Timestamp }
 
 // The state of a processor is committed as an entry of the offset metadata, whose values all have

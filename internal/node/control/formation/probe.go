@@ -259,8 +259,6 @@ func handler[Q, R any](e env.Env, handle func(context.Context, Q) (R, error)) se
 			return server.CloseConnection(fmt.Errorf("%w: %s request", wire.ErrMalformed, c.Key))
 		}
 		ctx, cancel := env.WithTimeout(context.Background(), e.Clock, requestTimeout)
-		// PrepareToBlock sends the buffered responses, and returns a channel that closes with the
-		// connection.
 		closed, ended := c.PrepareToBlock(), make(chan struct{})
 		e.Go("formation request", func() {
 			defer close(ended)

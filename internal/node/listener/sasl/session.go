@@ -108,7 +108,6 @@ func (s *session) confirmLogin(c *server.Call) (p server.Pending, handled bool) 
 		return p, false
 	}
 	if im == nil {
-		// PrepareToBlock flushes the buffered responses. The wait ends if the connection closes.
 		im = s.auth.opt.Image(server.ContextUntil(c.PrepareToBlock()))
 	}
 	if im == nil {

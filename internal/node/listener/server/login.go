@@ -26,7 +26,6 @@ var errLargeLogins = errors.New("too many large requests before a login, and thi
 // connections rather than wait for them, because their senders may never finish.
 func (s *Server) addLargeLogin(c *conn, size int) {
 	s.mu.Lock()
-	// Shrink removes connections of the address that holds the most, until the rest fits.
 	victims := s.mu.largeLogins.Shrink(largeLoginBytesMax - size)
 	s.mu.largeLogins.Add(c, c.origin().Owner(), size)
 	s.mu.Unlock()

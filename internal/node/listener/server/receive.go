@@ -54,7 +54,6 @@ func (c *conn) readFrame() (*requestFrame, error) {
 			c.srv.addLargeLogin(c, size) // may close other such connections to make room
 		}
 	}
-	// capacity rounds a size up to that of the pooled buffer.
 	if err := c.acquireMemory(capacity(initialBytes), size); err != nil {
 		return nil, err
 	}

@@ -52,8 +52,6 @@ func (s *scrape) writePartitionReplicas() {
 // writeLeaders writes the totals over the partitions that this broker leads (O-21).
 func (s *scrape) writeLeaders() {
 	const prefix = "kafka_server_replicamanager_"
-	// countLed counts an under-replicated partition under one cause: a broker that is down, else an
-	// offline replica, else a lagging follower.
 	led := countLed(s.image, s.src.Self(), s.src.Partitions())
 	s.IntGauge(prefix+"leadercount", "Partitions that this broker leads", led.total)
 	s.IntGauge(prefix+"underreplicatedpartitions", "Under-replicated partitions that this broker leads",

@@ -224,7 +224,6 @@ func (c *cleaner) compact(
 		return commitlog.CompactionStats{}, err
 	}
 	dir := p.LogDir()
-	// checkpoint writes one kind of checkpoint file, and returns the error of each log directory.
 	err := errors.Join(lm.checkpoint(recoveryPoints)[dir], lm.checkpoint(firstDirty)[dir])
 	if err != nil {
 		return commitlog.CompactionStats{}, errors.Join(errNotDurable, err)

@@ -56,7 +56,6 @@ func List(t testing.TB, s objectstore.Store, prefix string) map[string]int64 {
 }
 
 func testCheck(t *testing.T, s objectstore.Store) {
-	// Check writes, reads, lists and deletes a probe object with the given name.
 	if err := objectstore.Check(t.Context(), s, "1"); err != nil {
 		t.Fatal(err)
 	}

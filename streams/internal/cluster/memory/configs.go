@@ -8,7 +8,6 @@ import (
 // Configs returns the configs that were set for topics. They have no effect.
 func (c *Cluster) Configs(ctx context.Context, topics []string) (map[string]map[string]string, error) {
 	all := make(map[string]map[string]string)
-	// serve runs the function under the lock as one request, which a test can make fail.
 	return all, c.serve(ctx, "DescribeConfigs", func() error {
 		for _, topic := range topics {
 			all[topic] = maps.Clone(c.mu.configs[topic])

@@ -31,7 +31,6 @@ func (c *Cluster) group(name string) *group {
 
 // Groups lists every group that a request has named.
 func (c *Cluster) Groups(ctx context.Context) (names []string, err error) {
-	// serve runs the function under the lock as one request, which a test can make fail.
 	err = c.serve(ctx, "ListGroups", func() error {
 		names = slices.Collect(maps.Keys(c.mu.groups))
 		return nil

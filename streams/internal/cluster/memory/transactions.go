@@ -29,7 +29,6 @@ func (c *Cluster) TransactionVersion() int { return 2 }
 func (c *Cluster) InitProducer(
 	ctx context.Context, transactionalID string, _ time.Duration,
 ) (identity cluster.Identity, err error) {
-	// serve runs the function under the lock as one request, which a test can make fail.
 	err = c.serve(ctx, "InitProducerId", func() error {
 		p := c.mu.producers[transactionalID]
 		if p == nil || transactionalID == "" {
