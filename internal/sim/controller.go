@@ -73,17 +73,9 @@ func (n *node) askController(request kmsg.Request, done func(kmsg.Response)) {
 		delay = n.scheduler.between(0, n.sim.plan.timeouts.request*3/2)
 	}
 	call(n.process, n.sim.machines[leader.ID], rpc[kmsg.Response]{
-		kind:        key.String(),
-		timeout:     n.sim.plan.timeouts.request,
-		delay:       delay,
-		serve:       func(to *node, respond func(kmsg.Response)) { to.serveController(request, respond) },
-		done:        func(response kmsg.Response, _ error) { done(response) },
-		requestSize: func() int { return len(request.AppendTo(nil)) },
-		responseSize: func(response kmsg.Response) int {
-			if response == nil {
-				return 0
-			}
-			return len(response.AppendTo(nil))
-		},
+		timeout: n.sim.plan.timeouts.request,
+		delay:   delay,
+		serve:   func(to *node, respond func(kmsg.Response)) { to.serveController(request, respond) },
+		done:    func(response kmsg.Response, _ error) { done(response) },
 	})
 }

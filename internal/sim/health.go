@@ -98,7 +98,7 @@ func (n *node) announceRefusal(r health.Refusal) {
 		if peer := m.node; peer != nil && peer != n {
 			notify := func() { peer.onPeerExited(n) }
 			// The kernel is a process that never dies, so it can send after the node has exited.
-			n.sim.net.send(n.machine.kernel, peer.process, "" /* kind */, nil /* size */, notify)
+			n.sim.net.send(n.machine.kernel, peer.process, notify)
 		}
 	}
 }

@@ -21,7 +21,6 @@ type network struct {
 	latencyMin, latencyMax time.Duration
 	lossRate, delayRate    float64 // probability per message
 	links                  [][]link
-	traffic                map[string]*traffic // by message kind; nil if it is not measured
 }
 
 // link is one direction between two machines.
@@ -30,9 +29,6 @@ type link struct {
 	held        []*event // messages that arrive when the link is restored
 	lastArrival time.Duration
 }
-
-// traffic counts network messages and their encoded size, without TCP and request headers.
-type traffic struct{ messages, bytes int }
 
 // delayMax is the longest time for which a message is delayed. It exceeds every timeout.
 const delayMax = 4 * time.Second
@@ -45,9 +41,8 @@ func newNetwork(s *scheduler, machines int) *network {
 	return n
 }
 
-// send runs deliver as an event of the process to, unless the message is lost. size is called only
-// if the traffic is measured, and may be nil.
-func (n *network) send(from, to *process, kind string, size func() int, deliver func()) {
+// send runs deliver as an event of the process to, unless the message is lost.
+func (n *network) send(from, to *process, deliver func()) {
 	if from.dead {
 		return // the process died earlier in this event
 	}
@@ -55,7 +50,6 @@ func (n *network) send(from, to *process, kind string, size func() int, deliver 
 		to.after(0, deliver)
 		return
 	}
-	n.measure(kind, size)
 	s := n.scheduler
 	l := &n.links[from.address][to.address]
 	e := &event{owner: to, run: deliver}
@@ -75,17 +69,6 @@ func (n *network) send(from, to *process, kind string, size func() int, deliver 
 func (n *network) enqueueInOrder(l *link, e *event) {
 	l.lastArrival = max(l.lastArrival, n.scheduler.now+n.scheduler.between(n.latencyMin, n.latencyMax))
 	n.scheduler.enqueue(e, l.lastArrival)
-}
-
-func (n *network) measure(kind string, size func() int) {
-	if n.traffic == nil || size == nil {
-		return
-	}
-	if n.traffic[kind] == nil {
-		n.traffic[kind] = &traffic{}
-	}
-	n.traffic[kind].messages++
-	n.traffic[kind].bytes += size()
 }
 
 // cut stops the messages from one address to another until restore is called.
@@ -111,7 +94,6 @@ func (n *network) cut(from, to int) (restore func()) {
 
 // rpc is a request that expects one response of type T.
 type rpc[T any] struct {
-	kind    string
 	timeout time.Duration
 	delay   time.Duration // before the receiver reads the request
 	// interBroker is set if the request goes to the inter-broker port.
@@ -119,9 +101,7 @@ type rpc[T any] struct {
 	// serve runs on the receiving node. It calls respond at most once, now or in a later event.
 	serve func(n *node, respond func(T))
 	// done runs on the caller, exactly once unless the caller dies.
-	done         func(T, error)
-	requestSize  func() int // called only if the traffic is measured; may be nil
-	responseSize func(T) int
+	done func(T, error)
 }
 
 // connection is a call that a node has received and not yet answered.
@@ -136,11 +116,7 @@ func call[T any](from *process, to *machine, r rpc[T]) {
 	var none T
 	timeout := from.after(r.timeout, func() { r.done(none, errTimeout) })
 	finish := func(sender *process, response T, err error) {
-		var size func() int
-		if net.traffic != nil && err == nil && r.responseSize != nil {
-			size = func() int { return r.responseSize(response) }
-		}
-		net.send(sender, from, r.kind, size, func() {
+		net.send(sender, from, func() {
 			if timeout.cancel() {
 				r.done(response, err)
 			}
@@ -148,7 +124,7 @@ func call[T any](from *process, to *machine, r rpc[T]) {
 	}
 	// The machine's kernel is a process that never dies, so it can refuse or reset the connection.
 	n := to.node // a request never reaches a process that started after it was sent
-	net.send(from, to.kernel, r.kind, r.requestSize, func() {
+	net.send(from, to.kernel, func() {
 		switch {
 		case !to.powered, r.interBroker && to.sim.now < to.portBlockedUntil: // the call times out
 		// A fault may stop a TCP proxy through which the other nodes, but not the clients, reach

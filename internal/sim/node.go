@@ -200,7 +200,7 @@ func (t transport) Send(to quorum.Voter, message []byte) {
 	for range copies {
 		// A fault may stop the TCP proxy through which the other nodes reach m.
 		if peer := m.node; peer != nil && !m.isBehindStoppedProxy(t.n.process) {
-			sim.net.send(t.n.process, peer.process, raftTraffic, func() int { return len(message) }, func() {
+			sim.net.send(t.n.process, peer.process, func() {
 				peer.receive(message, nil /* respond */)
 			})
 		}
@@ -210,12 +210,8 @@ func (t transport) Send(to quorum.Voter, message []byte) {
 func (t transport) Call(to quorum.Voter, request []byte, done func([]byte, error)) (cancel func()) {
 	canceled := false
 	call(t.n.process, t.machine(to), rpc[[]byte]{
-		// The kind and the sizes serve only to measure the traffic.
-		kind:         observerTraffic,
-		timeout:      time.Minute,
-		requestSize:  func() int { return len(request) },
-		responseSize: func(response []byte) int { return len(response) },
-		serve:        func(peer *node, respond func([]byte)) { peer.receive(request, respond) },
+		timeout: time.Minute,
+		serve:   func(peer *node, respond func([]byte)) { peer.receive(request, respond) },
 		done: func(response []byte, err error) {
 			if !canceled {
 				done(response, err)

@@ -81,7 +81,7 @@ func runPlainProducer(c *client, partitions []moldau.TopicPartition) {
 		for _, m := range c.sim.brokers {
 			if n := m.node; n != nil && n.broker.leads(tp) {
 				deliver := func() { n.broker.produceWithoutAck(tp, batch) }
-				c.sim.net.send(c.process, n.process, "" /* kind */, nil /* size */, deliver)
+				c.sim.net.send(c.process, n.process, deliver)
 			}
 		}
 		c.sleep(thinkTime / time.Duration(len(partitions)))

@@ -28,12 +28,38 @@ func runScenario(t *testing.T, p plan, script func(sim *simulation)) {
 	}
 }
 
+// scenarioPlan describes three combined nodes without random faults. It has Kafka's default timeouts,
+// except that no preferred leader is elected during a scenario.
 func scenarioPlan() plan {
-	p := costPlan(3)
-	p.dedicated = false
-	p.partitions = 1
-	p.timeouts.fetchWait = 500 * time.Millisecond
-	return p
+	return plan{
+		voters:             3,
+		brokers:            3,
+		partitions:         1,
+		replicationFactor:  3,
+		minISR:             2,
+		segmentBytes:       1 << 20,
+		fetchBytes:         1 << 20,
+		snapshotBytes:      20 << 20,
+		snapshotChunkBytes: 1 << 20,
+		timeouts: timeouts{
+			election:       time.Second,
+			heartbeat:      2 * time.Second,
+			session:        9 * time.Second,
+			lag:            30 * time.Second,
+			fetchWait:      500 * time.Millisecond,
+			request:        2 * time.Second,
+			imbalanceCheck: time.Hour,
+		},
+		latencyMin:  250 * time.Microsecond,
+		latencyMax:  250 * time.Microsecond,
+		syncTimeMax: time.Millisecond,
+	}
+}
+
+func (sim *simulation) await(done func() bool) {
+	if !done() && !sim.runUntil(sim.now+convergenceTimeout, done) {
+		sim.failf("no progress within %v", convergenceTimeout)
+	}
 }
 
 // TestObserversReturnToSoleVoter covers observers that have each other as seeds. After they had

@@ -98,15 +98,3 @@ func TestSameSeedSameTrace(t *testing.T) {
 		t.Errorf("this process has the traces\n%s\nbut another one has (%v)\n%s", &digests, err, out)
 	}
 }
-
-func TestWriteCosts(t *testing.T) {
-	t.Parallel()
-	var table strings.Builder
-	if err := WriteCosts(&table, 3, 6); err != nil {
-		t.Fatal(err)
-	}
-	// Each broker sends a heartbeat every two seconds and gets a response.
-	if want := "broker heartbeats | 3 messages, "; !strings.Contains(table.String(), want) {
-		t.Errorf("the table lacks %q:\n%s", want, &table)
-	}
-}

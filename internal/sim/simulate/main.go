@@ -2,7 +2,6 @@
 //
 //	simulate -seed 7        run one seed and print its trace; the same as make sim SEED=7
 //	simulate -seeds 20000   run the seeds from 1 on all cores; the same as make sim SEEDS=20000
-//	simulate -cost          print the cost of the control plane by cluster size
 package main
 
 import (
@@ -24,15 +23,11 @@ func main() {
 	seed := flag.Uint64("seed", 1, "the seed to trace, or with -seeds the first seed")
 	seeds := flag.Int("seeds", 0, "the number of seeds to run")
 	workers := flag.Int("workers", runtime.GOMAXPROCS(0), "the number of seeds to run at a time")
-	cost := flag.Bool("cost", false, "print the cost of heartbeats, metadata and failover at 3, 30 and 300 brokers")
 	flag.Parse()
 	var err error
-	switch {
-	case *cost:
-		err = sim.WriteCosts(os.Stdout, 3, 30, 300)
-	case *seeds > 0:
+	if *seeds > 0 {
 		err = runMany(*seed, *seeds, max(*workers, 1))
-	default:
+	} else {
 		err = runOne(*seed)
 	}
 	if err != nil {
