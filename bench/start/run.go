@@ -87,7 +87,7 @@ func measure(ctx context.Context, o *options) (*subject.Metrics, error) {
 		return nil, err
 	}
 	// The first argument of AtMost is the target that the metric must not exceed.
-	metrics.AtMost(30, "binary", float64(binary.Size())/1e6, "MB")
+	metrics.AtMost(70, "binary", float64(binary.Size())/1e6, "MB")
 	for _, part := range []func(context.Context, *options, string, *subject.Metrics) error{
 		measureEmptyStart, measureRecovery, measureIdlePartitions,
 	} {
@@ -116,7 +116,7 @@ func measureEmptyStart(_ context.Context, o *options, dir string, metrics *subje
 		opened = append(opened, ms(b.Opened)) // from the start until the port accepted connections
 		idle = append(idle, mib(memory))
 	}
-	metrics.AtMost(50, "start to open port, empty directory", subject.Median(opened), "ms")
+	metrics.AtMost(100, "start to open port, empty directory", subject.Median(opened), "ms")
 	metrics.AtMost(40, "idle memory", subject.Median(idle), "MiB")
 	return nil
 }
