@@ -118,7 +118,6 @@ func (c *CLI) Execute(ctx context.Context, root *cobra.Command, args []string) i
 	}
 	var usage *usageError
 	if !*started || errors.As(err, &usage) {
-		// simplifyGroupError rewords cobra's errors about flags that exclude or need each other.
 		fmt.Fprintf(c.Stderr, "%s: %v\n", cmd.CommandPath(), simplifyGroupError(err))
 		// The hints translate the subcommands and flags of rpk, kcat and Kafka's scripts.
 		for _, line := range hintsFor(cmd, args) {

@@ -48,11 +48,9 @@ With --regex, each argument is a regular expression (RE2) that must match a whol
 		RunE: c.WithClient(func(ctx context.Context, cl *command.Client, _ []string) error {
 			groups, listErr := cl.Admin.ListGroups(ctx, states, types)
 			if !admin.IsUsableList(listErr) {
-				// Translate rewords a Kafka or network error for the user.
 				return admin.Translate(listErr)
 			}
 			groups = slices.DeleteFunc(groups, func(g admin.GroupSummary) bool { return !selected.Matches(g.Name) })
-			// MeasureGroups adds each group's lag.
 			measured := cl.Admin.MeasureGroups(ctx, groups)
 			return errors.Join(c.Print(measured, func(w io.Writer) { writeGroupList(w, measured) }), listErr)
 		}),

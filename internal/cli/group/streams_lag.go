@@ -53,8 +53,6 @@ func writeStreamsLag(w io.Writer, l streamsadmin.Lag) {
 		var rows [][]string
 		for _, p := range l.Partitions {
 			row := []string{command.OrDash(p.Task), p.Topic, p.Kind, strconv.Itoa(int(p.Partition))}
-			// lagCells formats the columns OFFSET, END, LAG and LAG TIME, and DELETED UNREAD if
-			// there is any.
 			rows = append(rows, append(row, lagCells(p.GroupPartition, l.DeletedUnread)...))
 		}
 		command.WriteTable(w, append([]string{"TASK", "TOPIC", "KIND", "PARTITION"}, lagHeader(l.DeletedUnread)...),

@@ -162,7 +162,6 @@ func (o produceOptions) parser(cmd *cobra.Command, encoder *recordjson.Encoder) 
 		}
 		headers = append(headers, kgo.RecordHeader{Key: name, Value: []byte(value)})
 	}
-	// encodingParser encodes the key and the value that text.parse has split off, as the flags say.
 	parse := encodingParser(cmd.Context(), encoder, text.parse)
 	if o.json {
 		parse = jsonParser(cmd.Context(), encoder) // ignores --tombstone, because a line can have a null value

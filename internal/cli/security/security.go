@@ -170,7 +170,6 @@ client.properties for the listener with mutual TLS.`,
 func (a *authority) issueOrRenew(
 	name string, hosts []string, env command.Environ,
 ) (issued issuedCertificate, err error) {
-	// ReadLimited reads a file of bounded size.
 	certPEM, certErr := command.ReadLimited(filepath.Join(a.dir, caCertFile))
 	keyPEM, keyErr := command.ReadLimited(filepath.Join(a.dir, caKeyFile))
 	if err = errors.Join(certErr, keyErr); err == nil {
@@ -208,7 +207,6 @@ func (a *authority) issueOrRenew(
 		return issued, fmt.Errorf("wrote the certificate, but found no broker addresses for its %s: %w",
 			clientFile, err)
 	}
-	// certificateClient returns the properties of a client that authenticates with its certificate.
 	return issued, writePrivateFile(issued.Config, a.certificateClient(name, adminProperties["bootstrap.servers"]))
 }
 

@@ -20,7 +20,6 @@ const kubernetesRetryInterval = 2 * time.Second
 
 // NewKubernetes returns the command `moldau kubernetes`.
 func NewKubernetes(c *command.CLI) *cobra.Command {
-	// WithoutClientFlags rejects the connection flags, because configure talks to no broker.
 	return command.NewParent("kubernetes", "Run the init container and the upgrade check of the Helm chart",
 		"  moldau kubernetes check-scale 3",
 		command.WithoutClientFlags(newKubernetesConfigure(c)), newKubernetesCheckScale(c))

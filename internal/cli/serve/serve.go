@@ -107,8 +107,6 @@ func serve(
 	warnAboutContainer(c, logger, resolved)
 	// Unless GOGC is set, this keeps adapting the frequency of garbage collection to the heap.
 	tuneGC(ctx, c)
-	// RunWithStartupFile runs the broker, applies the file of --apply if there is one, and calls
-	// ready.
 	err = RunWithStartupFile(ctx, c, broker.Options{
 		Env:           env.Real(),
 		Logger:        logger,

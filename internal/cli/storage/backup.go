@@ -34,7 +34,6 @@ func NewBackup(c *command.CLI) *cobra.Command {
   moldau backup verify /mnt/backups
   moldau backup restore /mnt/backups --to /var/lib/moldau
   moldau backup create s3://my-bucket/backups`,
-		// WithoutClientFlags marks the commands that connect to no broker.
 		newBackupCreate(c), command.WithoutClientFlags(newBackupList(c)),
 		command.WithoutClientFlags(newBackupVerify(c)),
 		command.WithoutClientFlags(newBackupRestore(c)))
@@ -505,7 +504,6 @@ func restoreBackup(
 	// The restore describes each transaction that was open when the backup was made.
 	open := []string{}
 	o.OnOpenTransaction = func(line string) { open = append(open, line) }
-	// Check validates the options. nodePart is the part of the backup that this node gets.
 	nodePart, err := m.Check(cmd.Context(), o)
 	if err == nil && !dryRun {
 		status := c.NewThrottledProgress()

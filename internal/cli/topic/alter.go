@@ -135,7 +135,6 @@ func changeReplicationFactor(ctx context.Context, c *command.CLI, o topicAlterOp
 	if o.factor < 1 {
 		return command.Usagef("--replication-factor must be at least 1")
 	}
-	// MoveReplicas connects, gets the plan from the function, prints it and applies it.
 	return cluster.MoveReplicas(ctx, c, o.moves, func(cl *command.Client) (*admin.Plan, error) {
 		names, err := topicsToAlter(ctx, c, cl, o, nil /* changes */)
 		if err != nil {

@@ -101,7 +101,6 @@ func (a Activity) Lag(group string) (waiting, deletedUnread int64, ok bool) {
 		for p, offset := range partitions {
 			if end := a.End.Lookup(topic, p); end != nil {
 				recordsEnd := LagEnd(*end, a.RecordsEnd.Lookup(topic, p))
-				// splitLag separates the offsets that the log still has from those below its start.
 				records, deleted := splitLag(offset, a.Start.Lookup(topic, p), recordsEnd)
 				if lag := a.ShareLags[group].Lookup(topic, p); lag != nil {
 					records = min(records, *lag) // without the finished records after the start offset

@@ -44,7 +44,6 @@ func askCoordinators[T any](
 	var list []T
 	var lastErr error       // of the last attempt
 	timeout := probeTimeout // the time after which a broker counts as unreachable
-	// RetryFor repeats the function while it returns an error.
 	err := RetryFor(ctx, listRetryTimeout, func() error {
 		limited, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()

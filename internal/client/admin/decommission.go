@@ -164,7 +164,6 @@ func (cl *Client) Decommission(ctx context.Context, d *Decommission, o ApplyOpti
 			}
 		}
 	}
-	// Apply returns once all replicas have moved.
 	if err := cl.Apply(ctx, d.Plan, o); err != nil {
 		return err
 	}

@@ -209,7 +209,6 @@ func (cl *Client) Elect(ctx context.Context, o ElectOptions) ([]Election, error)
 	kind := kadm.ElectPreferredReplica
 	elections := planPreferredElections(meta.Topics)
 	if len(o.Without) > 0 {
-		// faultsOn asks the brokers which of their replicas are offline or corrupt.
 		pending, err := cl.pendingElections(ctx, meta, cl.faultsOn(ctx, meta.Brokers.NodeIDs()))
 		if err != nil {
 			return nil, err

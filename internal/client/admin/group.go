@@ -452,8 +452,6 @@ func (cl *Client) ListGroups(ctx context.Context, states, types []string) ([]Gro
 		}
 		return list, kerr.ErrorForCode(resp.ErrorCode)
 	}
-	// askCoordinators calls ask for each leader of a partition of the offsets topic, and joins the
-	// lists.
 	groups, err := askCoordinators(ctx, cl, ident.OffsetsTopic, ask)
 	if !IsUsableList(err) {
 		return nil, err

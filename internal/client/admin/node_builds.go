@@ -67,8 +67,6 @@ func (s *survey) describeControllers(ctx context.Context, voters []int32) []Cont
 	var wg sync.WaitGroup
 	for i, c := range controllers {
 		wg.Go(func() {
-			// findNode asks for the report through all bootstrap brokers, and keeps the first
-			// answer.
 			if node := s.client.findNode(ctx, &c.ID, s.client.seedAddresses()); node.Err == nil {
 				controllers[i].Process = processOf(node.Report)
 			}

@@ -111,7 +111,6 @@ func (cl *Client) Apply(ctx context.Context, plan *Plan, o ApplyOptions) error {
 			return err
 		}
 	}
-	// removeThrottles deletes the replication throttle configs (KIP-73) of topics and brokers.
 	err := errors.Join(cl.removeThrottles(ctx), cl.electPreferred(ctx, plan.elect))
 	if err != nil {
 		return err

@@ -146,7 +146,6 @@ func (f *abortFilter) isVisible(b record.Batch) bool {
 func (cl *Client) ReadRecords(
 	ctx context.Context, topic string, partition int32, r OffsetRange, visit func(Record),
 ) error {
-	// ReadRange fetches until the range, whose end is exclusive, is exhausted.
 	return cl.ReadRange(ctx, topic, partition, &r, BoundedRecords, func(found Record) bool {
 		visit(found)
 		return true
@@ -202,7 +201,6 @@ func (cl *Client) ReadRange(
 	isStopped := false
 	fetch := func() error {
 		q.offset = r.Start
-		// visitDecoded sends one Fetch request, and returns the offset at which to continue.
 		next, err := cl.visitDecoded(ctx, q, decode, func(found Record) bool {
 			isStopped = int64(found.Offset) >= r.End || !visit(found)
 			return !isStopped

@@ -232,7 +232,6 @@ func (p *partitionScan[T]) fetch(ctx context.Context, r *OffsetRange, visit func
 		metadata:  p.metadata,
 	}
 	p.fetchBytes = min(2*p.fetchBytes, fetchBytesMax)
-	// RetryFor repeats the function while it returns an error, for at most the given time.
 	noData := RetryFor(ctx, time.Until(p.deadline), func() error {
 		var next int64
 		next, err = p.client.visitRecords(ctx, q, func(record Record) bool {

@@ -55,7 +55,6 @@ func decodeAll[T any](d *decoder, list field, decode func(field) T) (all []T) {
 // decodeName returns the field that identifies o, and reports a second declaration of that name.
 func (d *decoder) decodeName(o object, key, kind string) string {
 	name := d.text(d.required(o, key))
-	// declare reports a mistake if the same description has been declared before.
 	if name != "" {
 		d.declare(o.at, kind+" "+name)
 	}
@@ -196,7 +195,6 @@ func findKey(scope config.Scope, name string) (*config.Key, error) {
 		key, _, isKnown = config.LookupBroker(name)
 	}
 	if isKnown {
-		// CheckAlter refuses a key that cannot be changed dynamically.
 		return key, key.CheckAlter(false /* perBroker */)
 	}
 	if scope == config.ScopeBroker || isTypo(name, config.Nearest(scope, name)) {

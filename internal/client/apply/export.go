@@ -285,7 +285,6 @@ func (e *exporter) exportACLs(ctx context.Context) (all []mapping, err error) {
 func (e *exporter) exportQuotas(ctx context.Context) (all []mapping, err error) {
 	quotas, err := e.cluster.admin().ListQuotas(ctx, nil /* filter */, false /* exact */)
 	for _, q := range quotas {
-		// scopeName is the entity's user, client ID or IP address.
 		if !e.scope.match(scopeName(q.Entity)) {
 			continue
 		}

@@ -58,7 +58,6 @@ func parseConfig(key *config.Key, text string) (string, error) {
 		text = strconv.FormatInt(n, 10)
 	}
 	withoutRange := config.Key{Name: key.Name, Type: key.Type}
-	// Canonical checks the text against the key's type, and normalizes it.
 	return withoutRange.Canonical(text)
 }
 

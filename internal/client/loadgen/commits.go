@@ -32,8 +32,6 @@ func (c Cluster) Commit(ctx context.Context, s CommitSpec) (*Report, error) {
 	if s.Rate > 0 {
 		interval = time.Duration(float64(time.Second) * float64(s.Clients) / s.Rate)
 	}
-	// run gives each client a connection, calls the function for all at once and merges their
-	// reports.
 	return c.run(ctx, spreadClients(s.Clients, []string{c.Address}),
 		func(ctx context.Context, i int, conn *Conn) (*Report, error) {
 			r := &Report{}

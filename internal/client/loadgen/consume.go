@@ -51,10 +51,7 @@ func (c Cluster) Consume(ctx context.Context, s ConsumeSpec) (*Report, error) {
 		s.Meter = new(Meter)
 	}
 	before := s.Meter.Records()
-	// spreadClients distributes the clients over the leaders, each with all partitions of its
-	// leader.
 	all := assignPartitions(spreadClients(s.Clients, leaders))
-	// run connects the clients, calls the function for each concurrently and merges the reports.
 	r, err := c.run(ctx, all, func(_ context.Context, i int, conn *Conn) (*Report, error) {
 		report := &Report{}
 		start := time.Now()

@@ -54,7 +54,6 @@ func (c Cluster) Produce(ctx context.Context, s ProduceSpec) (*Report, error) {
 	// Each client connects to one leader and gets all partitions of that leader.
 	all := spreadClients(s.Clients, leaders)
 	var started atomic.Int64
-	// run connects the clients, calls the function for each concurrently and merges the reports.
 	r, err := c.run(ctx, all, func(ctx context.Context, i int, conn *Conn) (*Report, error) {
 		p, err := newProducer(conn, s, all[i].partitions, i)
 		if err != nil {

@@ -237,7 +237,6 @@ func describeUnstarted(ctx context.Context, cl *admin.Client, q Queue, p *Partit
 	p.Backlog = &Backlog{}
 	if q.startsAtEarliest() && *p.End > start {
 		p.Ready = *p.End - start
-		// LagSeconds fetches the record at start, and returns its age.
 		at := admin.GroupPartition{Topic: p.Topic, Partition: p.Partition, Lag: &p.Ready}
 		p.OldestSeconds = cl.LagSeconds(ctx, nil /* metadata */, at, start, now)
 	}

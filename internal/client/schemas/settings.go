@@ -30,7 +30,6 @@ func (c *Client) Settings(ctx context.Context, scope string) (Settings, error) {
 	if err := c.get(ctx, "/config"+path, &found); err != nil {
 		return Settings{}, err
 	}
-	// isAbsent accepts a registry that has no mode for the scope, or no such endpoint.
 	if err := c.get(ctx, "/mode"+path, &found); err != nil && !isAbsent(err) {
 		return Settings{}, err
 	}

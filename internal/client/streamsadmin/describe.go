@@ -100,7 +100,6 @@ func Describe(ctx context.Context, cl *admin.Client, a *Application) Description
 		if p.Member != "" && task != "" && !slices.Contains(tasks[p.Member], task) {
 			tasks[p.Member] = append(tasks[p.Member], task)
 		}
-		// topicKind tells input topics from internal ones by their names.
 		if topicKind(a.Group.Name, p.Topic) == "input" && !slices.Contains(d.Inputs, p.Topic) {
 			d.Inputs = append(d.Inputs, p.Topic)
 		}

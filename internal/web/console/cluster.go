@@ -42,7 +42,6 @@ func describeCluster(s *session, r *http.Request) (any, error) {
 	var err error
 	var wg sync.WaitGroup
 	wg.Go(func() { overview, err = s.admin.Overview(ctx) })
-	// latest is the most recent of the session's periodic samples of offsets and sizes.
 	latest := s.history.latest(ctx)
 	wg.Wait()
 	page.Info = overview.Info
@@ -119,7 +118,6 @@ func describeBroker(s *session, r *http.Request) (any, error) {
 	configs, err := s.admin.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker,
 		strconv.Itoa(int(id)), nil /* keys */, true /* withDefaults */)
 	page["configs"] = valueOrError(documentConfigs(config.ScopeBroker, configs), err)
-	// CheckRestart says whether the quorum and every partition stay available without this broker.
 	page["restart"] = valueOrError(s.admin.CheckRestart(ctx, id))
 	page["logDirs"] = valueOrError(describeLogDirs(ctx, s, id))
 	return page, nil

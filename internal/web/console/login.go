@@ -80,7 +80,6 @@ func (c *Console) loginOf(r *http.Request) (*login, error) {
 	}
 	l, err := c.useLogin(c.tokenOf(r))
 	if err == nil && c.requiresLogin() {
-		// Identify tells the HTTP listener whose request this is.
 		c.opt.Identify(r, "User:"+l.user)
 		// c.running ends only when the console is closed.
 		err = c.recheck(c.running, l) // the browser must not be able to abort the check

@@ -174,7 +174,6 @@ func (v *recordViewer) show(r recordjson.Record, out *record) {
 	out.Key = show(r.Key, limit)
 	out.Value = show(r.Value, limit)
 	for _, h := range headers[:min(len(headers), headersMax)] {
-		// Detect guesses whether the bytes are JSON, text or an integer.
 		key := show(recordjson.Detect([]byte(h.Key)), headerLimit)
 		out.Headers = append(out.Headers, header{key.Text, show(recordjson.Detect(h.Value), headerLimit)})
 	}

@@ -122,8 +122,6 @@ func (rq *request) readCommitRequest() (req commitRequest, err error) {
 	if err != nil {
 		return req, err
 	}
-	// compute waits for one of the CPUs that the proxy may use, so that parsing large bodies cannot
-	// starve the broker.
 	err = rq.compute(rq.ctx, func() error {
 		start, end := findRecords(body)
 		kept := len(body) - (end - start)

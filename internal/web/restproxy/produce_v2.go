@@ -57,8 +57,6 @@ func (rq *request) readV2Request() (body *v2Request, err error) {
 	if body.text, err = rq.readBody(); err != nil {
 		return nil, err
 	}
-	// compute waits for one of the CPUs that the proxy may use, so that parsing large bodies cannot
-	// starve the broker.
 	err = rq.compute(rq.ctx, func() error {
 		// Each record begins with a brace.
 		estimate := min(bytes.Count(body.text, []byte("{")), recordsMax)

@@ -77,8 +77,6 @@ func (rq *request) produceV3() error {
 		return err
 	}
 	var entries []v3Entry
-	// compute waits for one of the CPUs that the proxy may use, so that parsing large bodies cannot
-	// starve the broker.
 	err = rq.compute(rq.ctx, func() error {
 		entries, err = splitEntries(body)
 		return err

@@ -150,8 +150,6 @@ func (r *reader) next(wait time.Duration) ([]byte, error) {
 	defer cancel()
 	r.decoder.Schemas = r.rq.schemasForDecoding()
 	r.page = page{text: []byte(`{"records":[`)}
-	// pollLeaders calls r.sources and r.fetch, one leader at a time, until there are records or
-	// wait has passed.
 	if err := pollLeaders(ctx, r, wait, sharedWait); err != nil {
 		return nil, err
 	}
@@ -291,8 +289,6 @@ func (r *reader) collect(ctx context.Context, s topicPartition, p *kmsg.FetchRes
 	}
 	for {
 		isPaused := false
-		// compute waits for one of the CPUs that the proxy may use. Other requests get it between
-		// turns.
 		err := r.rq.compute(ctx, func() (err error) {
 			isPaused, err = r.fill(ctx, p)
 			return err

@@ -282,8 +282,6 @@ func (r *receiver) deliver(ctx context.Context) error {
 	p := page{text: []byte(`{"records":[`)}
 	hasBegun := false
 	for {
-		// compute waits for one of the CPUs that the proxy may use. Other requests get it between
-		// parts.
 		err := r.rq.compute(ctx, func() error { return r.fill(ctx, &p) })
 		if err == nil {
 			// The records are locked already, so they may exceed the usual limit on memory.

@@ -168,7 +168,6 @@ func (c *cluster) lookUp(ctx context.Context, names []string) (map[string]*topic
 		switch err := kerr.ErrorForCode(t.ErrorCode); {
 		case errors.Is(err, kerr.UnknownTopicOrPartition):
 		case errors.Is(err, kerr.InvalidTopicException):
-			// Stopf ends the source instead of retrying. Its first argument is the remedy.
 			return nil, connector.Stopf("use a shorter name", "%s is no valid name for a topic", *t.Topic)
 		case err != nil:
 			return nil, fmt.Errorf("look up the topic %s: %w", *t.Topic, err)
