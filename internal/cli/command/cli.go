@@ -26,6 +26,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/client/admin"
 )
 
 // ErrDrift makes the program exit with code 3, so that a script can tell a difference between the
@@ -119,6 +121,9 @@ func (c *CLI) Execute(ctx context.Context, root *cobra.Command, args []string) i
 	var usage *usageError
 	if !*started || errors.As(err, &usage) {
 		fmt.Fprintf(c.Stderr, "%s: %v\n", cmd.CommandPath(), simplifyGroupError(err))
+		if hinted, ok := errors.AsType[*admin.Error](err); ok && hinted.Hint != "" {
+			fmt.Fprintln(c.Stderr, "  hint:", hinted.Hint)
+		}
 		// The hints translate the subcommands and flags of rpk, kcat and Kafka's scripts.
 		for _, line := range hintsFor(cmd, args) {
 			fmt.Fprintln(c.Stderr, " ", line)

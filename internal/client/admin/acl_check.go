@@ -56,5 +56,6 @@ func CheckResourceName(a access.ACL) error {
 	}
 	return &Error{
 		Message: fmt.Sprintf("%q would match only a literal *; use a prefix without it, or the name * for all", a.Name),
+		Hint:    fmt.Sprintf("use --%s-prefix without the *", a.Resource),
 	}
 }
