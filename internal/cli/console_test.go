@@ -84,7 +84,7 @@ func TestConsoleRefusesWhatCommandsRefuse(t *testing.T) {
 	const addACL = "acl add --operation read --principal "
 	for _, c := range []struct{ command, path, body, want string }{
 		{"topic move orders -p 0 --replicas 1,2", "topic/replicas", `{"name":"orders","replicas":[1,2]}`, "1 rack instead of 2"},
-		{"topic move orders -p 0 --replicas 3", "topic/replicas", `{"name":"orders","replicas":[3]}`, "would "},
+		{"topic move orders -p 0 --replicas 3", "topic/replicas", `{"name":"orders","replicas":[3]}`, "failures; orders-0 would be in 1 rack"},
 		{"topic move orders -p 0 --replicas 1,9", "topic/replicas", `{"name":"orders","replicas":[1,9]}`, "not registered"},
 		{"topic move orders -p 0 --replicas 1,1", "topic/replicas", `{"name":"orders","replicas":[1,1]}`, "twice"},
 		{"topic create a/b", "topic/create", `{"name":"a/b"}`, "a character other than"},
@@ -151,4 +151,12 @@ func TestConsoleAsksBeforeDataLoss(t *testing.T) {
 		}
 	}
 	f.matchSteps([]step{{"config describe topic orders", exitOK, `delete.retention.ms +3600000 +topic`}})
+
+	if got := f.post("topic/partitions", `{"name":"orders","partitions":2}`); got != (refusal{}) {
+		t.Errorf("more partitions for an empty topic: %+v", got)
+	}
+	f.mustRun("x\n", "produce", "orders")
+	if got := f.post("topic/partitions", `{"name":"orders","partitions":3}`); !got.IsRisk {
+		t.Errorf("more partitions for a topic with records: %+v", got)
+	}
 }

@@ -86,11 +86,11 @@ func TestSeekKeepsOnlyTheMetadataOfState(t *testing.T) {
 	} {
 		var offsets kadm.Offsets
 		offsets.Add(kadm.Offset{Topic: topic, At: 1, LeaderEpoch: -1, Metadata: metadata})
-		if err := cl.Kadm.CommitAllOffsets(t.Context(), topic, offsets); err != nil {
+		if err := cl.Admin.Kadm.CommitAllOffsets(t.Context(), topic, offsets); err != nil {
 			t.Fatal(err)
 		}
 		s.mustRun("", "group", "seek", topic, "--to", "start")
-		fetched, err := cl.Kadm.FetchOffsets(t.Context(), topic)
+		fetched, err := cl.Admin.Kadm.FetchOffsets(t.Context(), topic)
 		if err != nil {
 			t.Fatal(err)
 		}

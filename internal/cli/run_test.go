@@ -117,6 +117,7 @@ func TestExitCodesAndMessages(t *testing.T) {
 		{"consume t -o json -f %v", exitUsage, "mutually exclusive"},
 		{"topic create t -c novalue", exitUsage, "not of the form key=value"},
 		{"topic create a/b", exitFailed, "a character other than"},
+		{"topic alter __consumer_offsets -p 60 --dry-run", exitFailed, "cannot add partitions"},
 		{"topic alter t", exitUsage, "nothing to alter"},
 		{"config set topic t", exitUsage, "nothing to set"},
 		{"config set nothing t a=b", exitUsage, "unknown resource type"},

@@ -36,7 +36,7 @@ func TestTopicMove(t *testing.T) {
 		{"config describe topic t --key leader.replication.throttled.replicas", exitOK, `replicas +\* `},
 		{"config describe topic t --key follower.replication.throttled.replicas", exitOK, `replicas[^:]*$`},
 		{"topic move t -p 0 --replicas 1,2", exitFailed, `would be in 1 rack instead of 2`},
-		{"topic move t -p 0 --replicas 3", exitFailed, `survive fewer failures\n.*--force`},
+		{"topic move t -p 0 --replicas 3", exitFailed, `survive fewer failures; t-0 would be in 1 rack instead of 2\n.*--force`},
 		{"topic alter t -c min.insync.replicas=2", exitOK, ``},
 		{"topic move t -p 0 --replicas 3 --force", exitFailed, `min.insync.replicas is 2`},
 		{"topic move t -p 0 --leader 2", exitFailed, `broker 2 has no replica`},

@@ -23,7 +23,6 @@ import (
 func New(c *command.CLI) *cobra.Command {
 	return command.NewParent("cluster", "Inspect, balance and resize the cluster",
 		"  moldau cluster info\n  moldau cluster health\n  moldau cluster balance",
-		// watchable adds --watch to a command. WithoutClientFlags removes the connection flags.
 		c.Watchable(newClusterInfo(c)), c.Watchable(newClusterHealth(c)), newClusterCanRestart(c), newClusterElect(c),
 		newClusterBalance(c), newClusterDrain(c), newClusterDecommission(c), newClusterReassignments(c),
 		c.Watchable(newClusterQuorum(c)), newClusterAddVoter(c), newClusterRemoveVoter(c), newClusterUnregister(c),

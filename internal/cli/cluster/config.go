@@ -119,7 +119,8 @@ is its ID; omit it to change all brokers.`,
 				return err
 			}
 			defer cl.Close()
-			if err := c.ConfirmConfigChanges(cmd.Context(), cl, yes, kind, []string{name}, changes); err != nil {
+			find := func() []string { return cl.Admin.FindDataLoss(cmd.Context(), kind, []string{name}, changes) }
+			if err := c.AskAboutRisks(cmd.Context(), yes, "change the configuration", find); err != nil {
 				return err
 			}
 			if err := cl.Admin.AlterConfigs(cmd.Context(), kind, []string{name}, changes); err != nil {

@@ -45,7 +45,7 @@ func describeLogDirs(ctx context.Context, c *command.CLI, brokers []int32, topic
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	if len(brokers) == 0 {
-		live, err := cl.Kadm.ListBrokers(ctx)
+		live, err := cl.Admin.Kadm.ListBrokers(ctx)
 		if err != nil {
 			return admin.Translate(err)
 		}

@@ -19,7 +19,6 @@ func newClusterReassignments(c *command.CLI) *cobra.Command {
 	var cancel bool
 	var topics command.Selection // the arguments: names or, with --regex, patterns
 	var partitionList []string
-	// watchable adds --watch and --interval, which repeat a command.
 	cmd := c.Watchable(&cobra.Command{
 		Use:   "reassignments [TOPIC...]",
 		Short: "Show or cancel the replica moves in progress",

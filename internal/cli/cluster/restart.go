@@ -84,7 +84,7 @@ func awaitSafeRestart(ctx context.Context, c *command.CLI, node int32, wait time
 			}
 			return "waiting: " + result.Reasons[0]
 		})
-		if err := env.Sleep(ctx, env.RealClock{}, command.RetryBackoff); err != nil {
+		if err := env.Sleep(ctx, env.RealClock{}, admin.RetryBackoff); err != nil {
 			return result, err
 		}
 	}

@@ -15,13 +15,11 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/redact"
-	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/internal/security/saslclient"
 )
 
@@ -31,10 +29,9 @@ const defaultAddress = "127.0.0.1:9092"
 // ProbeTimeout limits the wait for the first response from one address.
 const ProbeTimeout = 5 * time.Second
 
-// Client is a Kafka client, with wrappers for single admin requests and for admin operations.
+// Client is a Kafka client, with the operations of package admin.
 type Client struct {
 	*kgo.Client
-	Kadm  *kadm.Client
 	Admin *admin.Client
 	// dialer opens further connections in the same way as the client.
 	Dialer admin.Dialer
@@ -206,8 +203,8 @@ func (c *CLI) ConnectQuietly(ctx context.Context, opts ...kgo.Opt) (*Client, err
 		kgo.DialTimeout(ProbeTimeout),
 		kgo.RetryTimeout(c.Timeout),
 		kgo.RequestTimeoutOverhead(min(max(c.Timeout, responseGraceMin), responseGraceMax)),
-		kgo.RetryBackoffFn(func(int) time.Duration { return RetryBackoff }),
-		kgo.MetadataMinAge(RetryBackoff),
+		kgo.RetryBackoffFn(func(int) time.Duration { return admin.RetryBackoff }),
+		kgo.MetadataMinAge(admin.RetryBackoff),
 		kgo.DisableClientMetrics(),
 		kgo.MaxDecompressBatchBytes(math.MaxInt32), // the default is less than a broker accepts
 	}
@@ -215,8 +212,7 @@ func (c *CLI) ConnectQuietly(ctx context.Context, opts ...kgo.Opt) (*Client, err
 	if err != nil {
 		return nil, &usageError{err}
 	}
-	connected := &Client{cl, kadm.NewClient(cl), admin.NewClient(cl), t.Dialer}
-	connected.Kadm.SetTimeoutMillis(saturate.Int32Millis(c.Timeout))
+	connected := &Client{cl, admin.NewClient(cl), t.Dialer}
 	connected.Admin.SetRequestTimeout(c.Timeout)
 	return connected, nil
 }
@@ -227,9 +223,6 @@ const responseGraceMin, responseGraceMax = 3 * time.Second, 10 * time.Second
 
 // connectionAttempts is how many connections to silent brokers fit into --timeout.
 const connectionAttempts = 5
-
-// RetryBackoff is the delay between retries. It is short because a user is waiting.
-const RetryBackoff = 250 * time.Millisecond
 
 // WarnOfUnreachableBrokers returns the option with which a client tells w of the brokers that it cannot
 // reach.

@@ -111,7 +111,7 @@ func (c *CLI) CompleteGroups(cmd *cobra.Command, _ []string, _ string) ([]string
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
 	defer cl.Close()
-	listed, err := cl.Kadm.ListGroups(cmd.Context())
+	listed, err := cl.Admin.Kadm.ListGroups(cmd.Context())
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
@@ -127,7 +127,7 @@ func (c *CLI) CompleteTopics(cmd *cobra.Command, args []string, _ string) ([]str
 		return nil, cobra.ShellCompDirectiveError
 	}
 	defer cl.Close()
-	details, err := cl.Kadm.ListTopics(ctx)
+	details, err := cl.Admin.Kadm.ListTopics(ctx)
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveError
 	}

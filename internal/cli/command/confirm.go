@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/client/admin"
 )
@@ -66,20 +65,17 @@ func (c *CLI) AskBeforeDataLoss(ctx context.Context, flag Confirmation, action s
 // CanAsk reports whether there is a user who has not agreed yet.
 func (c *CLI) CanAsk(flag Confirmation) bool { return !flag.IsGiven && IsTerminal(c.Stdin) }
 
-// ConfirmConfigChanges asks on a terminal before changes that can delete records, such as a lower
-// retention.
-func (c *CLI) ConfirmConfigChanges(
-	ctx context.Context, cl *Client, flag Confirmation,
-	kind kmsg.ConfigResourceType, names []string, changes []admin.ConfigChange,
-) error {
+// AskAboutRisks is AskBeforeDataLoss for an action that is usually harmless. It asks only if find
+// returns warnings, and calls find only if there is someone to ask.
+func (c *CLI) AskAboutRisks(ctx context.Context, flag Confirmation, action string, find func() []string) error {
 	if !c.CanAsk(flag) {
 		return nil
 	}
-	risks := cl.Admin.FindDataLoss(ctx, kind, names, changes)
+	risks := find()
 	if len(risks) == 0 {
 		return nil
 	}
-	return c.AskToProceed(ctx, flag, "change the configuration", ListNames(risks))
+	return c.AskToProceed(ctx, flag, action, ListNames(risks))
 }
 
 // ListNames returns a preview with one name per line.

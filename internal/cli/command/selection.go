@@ -108,7 +108,7 @@ func (s *Selection) NoMatch(noun string) error {
 
 // MatchingTopics returns the existing topics that s selects, without the internal ones.
 func (cl *Client) MatchingTopics(ctx context.Context, s *Selection) ([]string, error) {
-	details, err := cl.Kadm.ListTopics(ctx)
+	details, err := cl.Admin.Kadm.ListTopics(ctx)
 	return s.filter(details.Names()), admin.Translate(err)
 }
 

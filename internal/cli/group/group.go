@@ -22,7 +22,6 @@ func New(c *command.CLI) *cobra.Command {
 	return command.NewParent("group", "Manage consumer groups and share groups, and their offsets", `  moldau group list
   moldau group describe billing
   moldau group seek billing --to @-1h --topic orders --dry-run`,
-		// watchable adds --watch and --interval, which repeat a command.
 		c.Watchable(newGroupList(c)), c.Watchable(newGroupDescribe(c)), c.Watchable(newGroupJournal(c)),
 		newGroupOffsets(c), newGroupSeek(c), newGroupDelete(c))
 }

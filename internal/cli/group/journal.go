@@ -71,7 +71,7 @@ connections.`,
 // coordinator. address is the coordinator's HTTP listener; if it is empty, it is read from the
 // broker's config.
 func fetchGroupJournal(ctx context.Context, cl *command.Client, group, address string) (json.RawMessage, error) {
-	coordinators := cl.Kadm.FindGroupCoordinators(ctx, group)
+	coordinators := cl.Admin.Kadm.FindGroupCoordinators(ctx, group)
 	coordinator := coordinators[group]
 	if coordinator.Err != nil {
 		return nil, admin.GroupError(group, coordinator.Err)
@@ -98,7 +98,7 @@ func fetchGroupJournal(ctx context.Context, cl *command.Client, group, address s
 		return nil, unreachable(err)
 	}
 	var journal admin.Journal
-	meta, err := cl.Kadm.BrokerMetadata(ctx)
+	meta, err := cl.Admin.Kadm.BrokerMetadata(ctx)
 	if err != nil {
 		return nil, admin.Translate(err)
 	}

@@ -13,7 +13,6 @@ func NewStreams(c *command.CLI) *cobra.Command {
   moldau streams topology wordcount
   moldau streams lag wordcount
   moldau streams reset wordcount --dry-run`,
-		// watchable adds --watch and --interval, which repeat a command.
 		c.Watchable(newStreamsList(c)), c.Watchable(newStreamsDescribe(c)), newStreamsTopology(c),
 		c.Watchable(newStreamsLag(c)), newStreamsReset(c),
 		// accept lets an application continue although its state is incomplete or its offsets moved.

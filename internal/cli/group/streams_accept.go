@@ -34,8 +34,6 @@ To reprocess the input with empty state instead, use "moldau streams reset".`,
 			if err != nil {
 				return err
 			}
-			// AcceptApplication commits the current offsets again, with a mark that the state is
-			// accepted.
 			result, err := streamsadmin.Accept(ctx, cl.Admin, a, options)
 			if err != nil {
 				return err

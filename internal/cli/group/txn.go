@@ -22,7 +22,6 @@ func NewTxn(c *command.CLI) *cobra.Command {
   moldau txn abort billing-1
   moldau txn find-hanging
   moldau txn abort orders 3 --producer 4017`,
-		// watchable adds --watch and --interval, which repeat a command.
 		c.Watchable(newTxnList(c)), c.Watchable(newTxnDescribe(c)), c.Watchable(newTxnFindHanging(c)), newTxnAbort(c))
 }
 

@@ -22,7 +22,6 @@ import (
 // longer copied, and is writable.
 
 func newMirrorList(c *command.CLI) *cobra.Command {
-	// watchable adds --watch and --interval, which repeat a command.
 	return c.Watchable(&cobra.Command{
 		Use:     "list",
 		Short:   "List mirrors with their lag",

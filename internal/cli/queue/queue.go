@@ -23,7 +23,6 @@ func New(c *command.CLI) *cobra.Command {
   moldau queue work emails -- ./send-email
   moldau queue describe emails
   moldau queue redrive emails --rate 50`,
-		// watchable adds --watch and --interval, which repeat a command.
 		newQueueCreate(c), c.Watchable(newQueueList(c)), c.Watchable(newQueueDescribe(c)), newQueueWork(c),
 		newQueueDeadLetters(c), newQueueRedrive(c), newQueuePause(c), newQueueResume(c), newQueuePurge(c),
 		newQueueDelete(c))
@@ -216,7 +215,7 @@ func completeQueues(c *command.CLI) cobra.CompletionFunc {
 			return nil, cobra.ShellCompDirectiveError
 		}
 		defer cl.Close()
-		listed, err := cl.Kadm.ListGroupsByType(cmd.Context(), []string{"share"})
+		listed, err := cl.Admin.Kadm.ListGroupsByType(cmd.Context(), []string{"share"})
 		if err != nil {
 			return nil, cobra.ShellCompDirectiveError
 		}

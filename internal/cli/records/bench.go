@@ -117,7 +117,7 @@ func ensureBenchTopic(
 	name = o.topic
 	discard = func() error { return nil }
 	if name != "" {
-		details, err := cl.Kadm.ListTopicsWithInternal(ctx, name)
+		details, err := cl.Admin.Kadm.ListTopicsWithInternal(ctx, name)
 		if err != nil {
 			return name, discard, admin.TranslateFor(err, name)
 		}
@@ -132,19 +132,17 @@ func ensureBenchTopic(
 	if err != nil {
 		return name, discard, err
 	}
-	spec := admin.CreateTopicOptions{Partitions: o.partitions, Replication: o.replication, Configs: settings}
-	if _, err := cl.Admin.CreateTopics(ctx, []string{name}, spec); err != nil {
-		return name, discard, err
-	}
 	if o.topic == "" {
 		discard = func() error {
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.Timeout)
 			defer cancel()
-			_, err := cl.Admin.DeleteTopics(ctx, []string{name}, admin.DeleteTopicOptions{})
+			_, err := cl.Admin.DeleteTopics(ctx, []string{name}, admin.DeleteTopicOptions{IfExists: true})
 			return err
 		}
 	}
-	return name, discard, nil
+	spec := admin.CreateTopicOptions{Partitions: o.partitions, Replication: o.replication, Configs: settings}
+	_, err = cl.Admin.CreateTopics(ctx, []string{name}, spec)
+	return name, discard, err
 }
 
 // benchmark is one run of a bench command against a topic that is ready.
@@ -232,7 +230,7 @@ func newBenchmark(
 		return b, err
 	}
 	// Bootstrap from a leader, because some of the configured addresses may be unreachable.
-	brokers, err := cl.Kadm.ListBrokers(ctx)
+	brokers, err := cl.Admin.Kadm.ListBrokers(ctx)
 	if err != nil {
 		return b, admin.TranslateFor(err, topic)
 	}

@@ -62,7 +62,7 @@ func (d *drain) start(
 		if !kerr.IsRetriable(err) || time.Since(begun) > d.timeout {
 			return err
 		}
-		time.Sleep(command.RetryBackoff)
+		time.Sleep(admin.RetryBackoff)
 	}
 }
 
@@ -113,7 +113,7 @@ func (d *drain) markFinished(topic string, partition int32) {
 // are empty, already consumed, or end with markers or gaps. If only partitions of other members
 // remain, the drain is complete. The caller must have committed all printed records.
 func (d *drain) checkProgress(ctx context.Context, cl *command.Client) error {
-	committed, err := cl.Kadm.FetchOffsets(ctx, d.group)
+	committed, err := cl.Admin.Kadm.FetchOffsets(ctx, d.group)
 	if err == nil {
 		err = committed.Error()
 	}

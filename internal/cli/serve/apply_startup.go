@@ -148,8 +148,8 @@ func connectAsNode(access broker.NodeAccess) apply.Cluster {
 		kgo.AlwaysRetryEOF(),
 		kgo.ClientID("moldau-apply"),
 		kgo.RetryTimeout(startupRetryTimeout),
-		kgo.RetryBackoffFn(func(int) time.Duration { return command.RetryBackoff }),
-		kgo.MetadataMinAge(command.RetryBackoff),
+		kgo.RetryBackoffFn(func(int) time.Duration { return admin.RetryBackoff }),
+		kgo.MetadataMinAge(admin.RetryBackoff),
 		kgo.DisableClientMetrics(),
 	)
 	must.True(err == nil, "the options are constant, and the broker has checked its address")

@@ -103,7 +103,7 @@ func neededNodes(ctx context.Context, cl *command.Client, first int32) ([]int32,
 	if err != nil {
 		return nil, err
 	}
-	cluster, err := cl.Kadm.Metadata(ctx)
+	cluster, err := cl.Admin.Kadm.Metadata(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -24,7 +24,6 @@ func NewTier(c *command.CLI) *cobra.Command {
 	return command.NewParent("tier", "Inspect and verify tiered storage, and restore topics from it", `  moldau tier status
   moldau tier verify orders
   moldau tier restore --dry-run`,
-		// watchable adds --watch and --interval, which repeat a command.
 		c.Watchable(newTierStatus(c)), newTierVerify(c), newTierRestore(c), newTierTakeOwnership(c))
 }
 

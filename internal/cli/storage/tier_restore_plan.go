@@ -110,7 +110,7 @@ func (r *tierRestorer) selectTopics(
 			Hint:    "check the bucket and the prefix in moldau.remote.storage.url",
 		}
 	}
-	existing, err := r.cl.Kadm.ListTopics(ctx)
+	existing, err := r.cl.Admin.Kadm.ListTopics(ctx)
 	if err != nil {
 		return admin.Translate(err)
 	}

@@ -78,6 +78,10 @@ func alterTopics(ctx context.Context, c *command.CLI, o topicAlterOptions, hasFl
 	case len(changes) == 0 && !hasFlag("partitions"):
 		return command.Usagef(
 			"nothing to alter: specify --partitions, --replication-factor, --config or --delete-config")
+	case hasFlag("partitions"):
+		if err := admin.CheckAddPartitions(o.topics.Args); err != nil { // before a dry run or another change
+			return err
+		}
 	}
 	cl, err := c.Connect(ctx)
 	if err != nil {
@@ -95,7 +99,8 @@ func alterTopics(ctx context.Context, c *command.CLI, o topicAlterOptions, hasFl
 		return c.PrintDryRun("altered", names, command.ListNames(names))
 	}
 	if !o.topics.IsRegex { // otherwise topicsToAlter has asked
-		if err := c.ConfirmConfigChanges(ctx, cl, o.yes, kmsg.ConfigResourceTypeTopic, names, changes); err != nil {
+		find := func() []string { return findRisks(ctx, cl, names, changes, o.partitions) }
+		if err := c.AskAboutRisks(ctx, o.yes, "change the configuration", find); err != nil {
 			return err
 		}
 	}
@@ -116,6 +121,14 @@ func alterTopics(ctx context.Context, c *command.CLI, o topicAlterOptions, hasFl
 	})
 }
 
+// findRisks returns the warnings for a change that cannot be undone. partitions is 0 if it adds none.
+func findRisks(
+	ctx context.Context, cl *command.Client, topics []string, changes []admin.ConfigChange, partitions int,
+) []string {
+	losses := cl.Admin.FindDataLoss(ctx, kmsg.ConfigResourceTypeTopic, topics, changes)
+	return append(losses, cl.Admin.FindMovedKeys(ctx, topics, partitions)...)
+}
+
 // topicsToAlter returns the selected topics, after the user has agreed to those that a pattern selects.
 func topicsToAlter(
 	ctx context.Context, c *command.CLI, cl *command.Client, o topicAlterOptions, changes []admin.ConfigChange,
@@ -126,7 +139,7 @@ func topicsToAlter(
 	}
 	preview := func(w io.Writer) {
 		command.ListNames(names)(w)
-		command.ListNames(cl.Admin.FindDataLoss(ctx, kmsg.ConfigResourceTypeTopic, names, changes))(w)
+		command.ListNames(findRisks(ctx, cl, names, changes, o.partitions))(w)
 	}
 	return names, c.AskToProceed(ctx, o.yes, "alter "+humanize.Plural(int64(len(names)), "topic"), preview)
 }

@@ -70,7 +70,7 @@ func runTopicDelete(ctx context.Context, c *command.CLI, o topicDeleteOptions) e
 		deleted, err := cl.Admin.DeleteTopics(ctx, o.topics.Args, o.DeleteTopicOptions)
 		return reportDeletions(c, deleted, err)
 	}
-	details, err := cl.Kadm.ListTopicsWithInternal(ctx)
+	details, err := cl.Admin.Kadm.ListTopicsWithInternal(ctx)
 	if err != nil {
 		return admin.Translate(err)
 	}
@@ -104,7 +104,7 @@ func confirmNamedTopics(ctx context.Context, c *command.CLI, cl *command.Client,
 	if !c.CanAsk(o.yes) {
 		return nil
 	}
-	details, err := cl.Kadm.ListTopicsWithInternal(ctx)
+	details, err := cl.Admin.Kadm.ListTopicsWithInternal(ctx)
 	if err != nil {
 		return admin.Translate(err)
 	}

@@ -59,7 +59,7 @@ tiered segments. A dash means that a leader has not reported it.
 }
 
 func listTopics(ctx context.Context, c *command.CLI, cl *command.Client, o topicListOptions) error {
-	all, err := cl.Kadm.ListTopicsWithInternal(ctx)
+	all, err := cl.Admin.Kadm.ListTopicsWithInternal(ctx)
 	if err != nil {
 		return admin.Translate(err)
 	}
@@ -70,7 +70,7 @@ func listTopics(ctx context.Context, c *command.CLI, cl *command.Client, o topic
 			selected[name] = d
 		}
 	}
-	ofApplications := streamsadmin.FindTopics(ctx, cl.Admin, selected.Names())
+	ofApplications := streamsadmin.FindInternalTopics(ctx, cl.Admin, selected.Names())
 	showsAll := o.internal || isNamed || o.underReplicated || o.offline
 	var hidden int64
 	topics := []listedTopic{}

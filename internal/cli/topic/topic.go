@@ -19,7 +19,6 @@ func New(c *command.CLI) *cobra.Command {
 	return command.NewParent("topic", "Create, list, describe, alter, move, trim and delete topics", `  moldau topic create orders -p 6 -c retention.ms=86400000
   moldau topic list
   moldau topic describe orders`,
-		// watchable adds --watch and --interval, which repeat a command.
 		newTopicCreate(c), c.Watchable(newTopicList(c)), c.Watchable(newTopicDescribe(c)), newTopicAlter(c),
 		newTopicMove(c), newTopicTrimPrefix(c), newTopicDelete(c))
 }

@@ -55,7 +55,7 @@ func CheckResourceName(a access.ACL) error {
 		return nil
 	}
 	return &Error{
-		Message: fmt.Sprintf("%q would match only a literal *; use a prefix without it, or the name * for all", a.Name),
+		Message: fmt.Sprintf(`%q would match only a literal *; use a prefix without it, or "*" for all`, a.Name),
 		Hint:    fmt.Sprintf("use --%s-prefix without the *", a.Resource),
 	}
 }

@@ -6,9 +6,9 @@
 // not read flags or the environment, so the command line and other front ends can share it. The
 // JSON encoding of the result types is the output of `moldau -o json` and must stay compatible.
 //
-// Each change to a cluster has one implementation here, with its refusals and its warnings, so that
-// the command line and the console cannot differ. Package apply sends its own batched requests, and
-// shares the rules, such as LosesData and CheckACL.
+// Each change to a cluster has one implementation, here or in those packages, with its refusals and its
+// warnings, so that the command line and the console cannot differ. Package apply sends its own batched
+// requests, and shares the rules, such as LosesData and CheckACL.
 //
 // A failure with a known cause is an *Error, which has a message for the user and a hint, and wraps
 // the underlying Kafka or network error. The package uses only the Kafka protocol and imports no

@@ -25,6 +25,8 @@ type Plan struct {
 	Bytes   int64           `json:"bytes"` // to be copied by all moves
 	// Elections is the number of partitions that do not move, but return to their preferred leader.
 	Elections int `json:"elections"`
+	// Risks are the warnings that MoveRequest.Force has overridden.
+	Risks []string `json:"risks,omitempty"`
 
 	elect  kadm.TopicsSet // partitions whose preferred leader should lead afterwards
 	drain  []int32        // brokers that must be empty afterwards

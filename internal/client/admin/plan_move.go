@@ -2,9 +2,10 @@ package admin
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
+	"strings"
+	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -23,7 +24,8 @@ type MoveRequest struct {
 	// their replicas, and Leader becomes the first of them.
 	Replicas []int32
 	Leader   int32
-	// Force allows a partition to end up with fewer running replicas or in fewer racks.
+	// Force allows a partition to end up with fewer running replicas or in fewer racks. Plan.Risks
+	// then says so.
 	Force bool
 }
 
@@ -37,9 +39,6 @@ func (r MoveRequest) Check() error {
 	return nil
 }
 
-// ErrNeedsForce is wrapped by the error for a move that only MoveRequest.Force allows.
-var ErrNeedsForce = errors.New("the move needs force")
-
 // PlanMove plans the moves of a request. It rejects brokers that cannot take a replica, and replicas
 // that could not satisfy min.insync.replicas. Like every plan, it includes the moves in progress.
 func (cl *Client) PlanMove(ctx context.Context, r MoveRequest) (*Plan, error) {
@@ -49,10 +48,8 @@ func (cl *Client) PlanMove(ctx context.Context, r MoveRequest) (*Plan, error) {
 	if _, err := cl.SelectPartitions(ctx, []string{r.Topic}, r.Partitions); err != nil {
 		return nil, err
 	}
-	minISR, err := cl.minISRWith(ctx, r.Topic, len(r.Replicas))
-	if err != nil {
-		return nil, err
-	}
+	// This needs DESCRIBE_CONFIGS on the topic, so it is read only for a move that removes replicas.
+	minISR := sync.OnceValues(func() (int, error) { return cl.minISRWith(ctx, r.Topic, len(r.Replicas)) })
 	a, err := cl.readAssignmentDespiteFenced(ctx) // the brokers, and the replicas of all partitions
 	if err != nil {
 		return nil, err
@@ -61,6 +58,7 @@ func (cl *Client) PlanMove(ctx context.Context, r MoveRequest) (*Plan, error) {
 		return p.Topic == r.Topic && slices.Contains(r.Partitions, p.Index)
 	}
 	targets := make([][]int32, len(a.partitions))
+	var risks []string
 	for i, p := range a.partitions {
 		switch {
 		case !isSelected(p):
@@ -70,14 +68,26 @@ func (cl *Client) PlanMove(ctx context.Context, r MoveRequest) (*Plan, error) {
 			err = checkLeader(p, r.Leader)
 		default:
 			targets[i] = r.Replicas
-			err = a.checkReplicas(p, r, minISR)
+			err = a.checkReplicas(p, r.Replicas, minISR)
+			risks = append(risks, a.findRisks(p, r.Replicas)...)
 		}
 		if err != nil {
 			return nil, err
 		}
+		if len(risks) > 0 && !r.Force {
+			return nil, &Error{
+				Message: strings.Join(risks, "; "),
+				Hint:    "name other brokers, or accept that with --force",
+			}
+		}
 	}
 	// The selected partitions elect their preferred leader even if their replicas stay as they are.
-	return a.plan(targets, isSelected)
+	plan, err := a.plan(targets, isSelected)
+	if err != nil {
+		return nil, err
+	}
+	plan.Risks = risks
+	return plan, nil
 }
 
 func checkLeader(p placement.Partition, leader int32) error {
@@ -97,42 +107,47 @@ func checkLeader(p placement.Partition, leader int32) error {
 	return nil
 }
 
-// checkReplicas returns an error if it is impossible or unsafe to give p the replicas of r.
-func (a *assignment) checkReplicas(p placement.Partition, r MoveRequest, minISR int) error {
-	for _, id := range without(r.Replicas, p.Replicas) {
+// checkReplicas returns an error if p cannot get these replicas, or could not take writes with them.
+func (a *assignment) checkReplicas(p placement.Partition, replicas []int32, readMinISR func() (int, error)) error {
+	for _, id := range without(replicas, p.Replicas) {
 		if err := a.checkReceiver(id); err != nil {
 			return err
 		}
 	}
-	name := moldau.TopicPartition{Topic: p.Topic, Partition: p.Index}
-	before, after := a.onlyRunning(p.Replicas), a.onlyRunning(r.Replicas)
-	isSmaller := len(after) < len(before) || len(r.Replicas) < len(p.Replicas)
-	const forceHint = "name other brokers, or accept that with --force"
-	switch {
-	case isSmaller && len(after) < max(minISR, 1):
-		return &Error{
-			Message: fmt.Sprintf("%v would have %s, but min.insync.replicas is %d",
-				name, humanize.Plural(int64(len(after)), "running replica"), minISR),
-			Hint: "name more brokers, or first lower min.insync.replicas with: moldau topic alter " + p.Topic,
-		}
-		// Force accepts the two remaining risks.
-	case r.Force:
-	case isSmaller:
-		return &Error{
-			Message: fmt.Sprintf("%v would go from the replicas %s to %s, and so survive fewer failures",
-				name, joinIDs(p.Replicas), joinIDs(r.Replicas)),
-			Hint: forceHint,
-			Err:  ErrNeedsForce,
-		}
-	case a.countRacks(after) < a.countRacks(before):
-		return &Error{
-			Message: fmt.Sprintf("%v would be in %s instead of %d",
-				name, humanize.Plural(int64(a.countRacks(after)), "rack"), a.countRacks(before)),
-			Hint: forceHint,
-			Err:  ErrNeedsForce,
-		}
+	if !a.isSmaller(replicas, p.Replicas) {
+		return nil
 	}
-	return nil
+	minISR, err := readMinISR()
+	running := len(a.onlyRunning(replicas))
+	if err != nil || running >= max(minISR, 1) {
+		return err
+	}
+	name := moldau.TopicPartition{Topic: p.Topic, Partition: p.Index}
+	return &Error{
+		Message: fmt.Sprintf("%v would have %s, but min.insync.replicas is %d",
+			name, humanize.Plural(int64(running), "running replica"), minISR),
+		Hint: "name more brokers, or first lower min.insync.replicas with: moldau topic alter " + p.Topic,
+	}
+}
+
+// findRisks returns the ways in which p would be less safe with these replicas.
+func (a *assignment) findRisks(p placement.Partition, replicas []int32) (risks []string) {
+	name := moldau.TopicPartition{Topic: p.Topic, Partition: p.Index}
+	if a.isSmaller(replicas, p.Replicas) {
+		risks = append(risks, fmt.Sprintf("%v would go from the replicas %s to %s, and so survive fewer failures",
+			name, joinIDs(p.Replicas), joinIDs(replicas)))
+	}
+	before, after := a.countRacks(a.onlyRunning(p.Replicas)), a.countRacks(a.onlyRunning(replicas))
+	if after < before {
+		risks = append(risks, fmt.Sprintf("%v would be in %s instead of %d",
+			name, humanize.Plural(int64(after), "rack"), before))
+	}
+	return risks
+}
+
+// isSmaller reports whether after has fewer replicas than before, or fewer that run.
+func (a *assignment) isSmaller(after, before []int32) bool {
+	return len(after) < len(before) || len(a.onlyRunning(after)) < len(a.onlyRunning(before))
 }
 
 // checkReceiver returns an error unless a broker can take a new replica.

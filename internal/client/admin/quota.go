@@ -69,7 +69,10 @@ func (cl *Client) ListQuotas(ctx context.Context, filter QuotaEntity, exact bool
 // take it literally.
 func CheckQuotaName(name string) error {
 	if name == "*" {
-		return &Error{Message: "* is not a wildcard in a quota; set the default quota instead"}
+		return &Error{
+			Message: "* is not a wildcard in a quota; set the default quota instead",
+			Hint:    "select it with --default-user, --default-client-id or --default-ip",
+		}
 	}
 	return nil
 }

@@ -95,6 +95,10 @@ func (cl *Client) finishCreation(
 		return topic, nil
 	}
 	detail, err := cl.AwaitLeaders(ctx, r.Topic)
+	if errors.Is(err, kerr.TopicAuthorizationFailed) && !topic.Existed { // CREATE does not imply DESCRIBE
+		topic.ID = ident.TopicID(r.ID).String()
+		return topic, nil
+	}
 	if err != nil {
 		return topic, fmt.Errorf("topic %s was created but is not yet visible in the metadata: %w", r.Topic, err)
 	}
@@ -114,6 +118,9 @@ func (cl *Client) AwaitLeaders(ctx context.Context, topic string) (kadm.TopicDet
 		if d := details[topic]; err == nil && allHaveLeaders(d.Partitions) {
 			return d, nil
 		}
+		if errors.Is(err, kerr.TopicAuthorizationFailed) {
+			return kadm.TopicDetail{}, err
+		}
 		if env.Sleep(ctx, env.RealClock{}, 20*time.Millisecond) != nil {
 			if err == nil {
 				err = fmt.Errorf("not every partition of %s has a leader: %w", topic, ctx.Err())
@@ -130,25 +137,6 @@ func allHaveLeaders(partitions kadm.PartitionDetails) bool {
 		}
 	}
 	return len(partitions) > 0
-}
-
-// AddPartitions raises the number of partitions of each topic to total. New records of a key may
-// then go to another partition than its old ones. If one topic is internal, none is changed.
-func (cl *Client) AddPartitions(ctx context.Context, topics []string, total int) error {
-	if i := slices.IndexFunc(topics, ident.IsInternalTopic); i >= 0 {
-		return &Error{Message: fmt.Sprintf("cannot add partitions to %s: "+
-			"its coordinators would look for the state of groups or transactions in the wrong ones", topics[i])}
-	}
-	responses, err := cl.Kadm.UpdatePartitions(ctx, total, topics...)
-	if err != nil {
-		return TranslateFor(err, topics[0])
-	}
-	cl.AwaitPropagation(ctx)
-	var errs []error
-	for _, r := range responses.Sorted() {
-		errs = append(errs, TranslateError(r.Err, r.Topic, r.ErrMessage))
-	}
-	return errors.Join(errs...)
 }
 
 // inRequestOrder returns the responses in the order of names, without duplicates.

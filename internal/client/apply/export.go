@@ -87,8 +87,6 @@ func (e *exporter) exportConfigs(scope config.Scope, own map[string]string) (con
 		if _, err := findKey(scope, key); err != nil {
 			e.Notes = append(e.Notes, fmt.Sprintf("a config is omitted: %v", err))
 		} else if !admin.IsThrottleConfig(key) {
-			// A plainScalar
-			// is written without quotes.
 			configs = append(configs, pair{key, plainScalar(units.FormatValue(key, own[key]))})
 		}
 	}
@@ -112,7 +110,7 @@ func (e *exporter) exportTopics(ctx context.Context) (all []mapping, err error) 
 	for _, name := range sortedKeys(e.topics) {
 		switch {
 		case !e.scope.match(name), strings.HasPrefix(name, "__"): // out of scope, or internal
-		case streamsadmin.IsStreamsTopic(name):
+		case streamsadmin.HasInternalName(name):
 			e.Notes = append(e.Notes, fmt.Sprintf("topic %s is omitted, because it is named like one that a "+
 				"streams application creates", name))
 		default:

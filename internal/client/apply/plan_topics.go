@@ -118,15 +118,14 @@ func (t topic) details() (details []string) {
 
 // createTopics returns the replication factors by name, and the outcome of each topic.
 func (c Cluster) createTopics(ctx context.Context, topics []topic, validateOnly bool) (map[string]int16, []error) {
-	const brokerDefault = -1
 	req := kmsg.NewPtrCreateTopicsRequest()
 	req.ValidateOnly = validateOnly
 	var names []string
 	for _, t := range topics {
 		requested := kmsg.CreateTopicsRequestTopic{
 			Topic:             t.name,
-			NumPartitions:     cmp.Or(t.partitions, brokerDefault),
-			ReplicationFactor: cmp.Or(t.replicationFactor, brokerDefault),
+			NumPartitions:     cmp.Or(t.partitions, admin.BrokerDefault),
+			ReplicationFactor: cmp.Or(t.replicationFactor, admin.BrokerDefault),
 		}
 		for _, s := range t.configs {
 			entry := kmsg.CreateTopicsRequestTopicConfig{Name: s.key, Value: &s.value}
@@ -168,7 +167,7 @@ func (p *planner) planPartitions(ctx context.Context, t topic) {
 	}
 	detail := fmt.Sprintf("partitions: %d -> %d", current, t.partitions)
 	c := &Change{Action: Update, Kind: "topic", Name: t.name, Details: []string{detail}, at: t.at}
-	movesKeys := Risk{Text: "with more partitions, new records of a key can go to another partition than its old ones"}
+	movesKeys := Risk{Text: admin.MovedKeysWarning}
 	// A starting node that applies a file has nobody to confirm the risk, so it skips the change.
 	if p.hasRecords(ctx, t.name) && !p.acceptRisk(c, movesKeys) {
 		return

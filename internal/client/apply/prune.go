@@ -86,7 +86,7 @@ func (p *planner) planTopicDeletions(ctx context.Context) error {
 	for _, name := range p.undeclaredTopics() {
 		switch {
 		case !p.options.Scope.match(name), isInternalName(name):
-		case streamsadmin.IsStreamsTopic(name):
+		case streamsadmin.HasInternalName(name):
 			p.notef("topic %s is kept, because it is named like one of a streams application", name)
 		case queueOf[name] != "":
 			p.notef("topic %s is kept, because it belongs to queue %s", name, queueOf[name])

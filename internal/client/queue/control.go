@@ -40,7 +40,7 @@ func Purge(ctx context.Context, cl *admin.Client, name string, confirm func(reco
 	if err != nil {
 		return Purged{}, err
 	}
-	d := Count(ctx, cl, q, time.Now())
+	d := DescribeBacklog(ctx, cl, q, time.Now())
 	result := Purged{Name: name, InFlight: d.InFlight}
 	if d.IsPartial {
 		return result, fmt.Errorf("nothing was purged, because %s", d.Problems[0])

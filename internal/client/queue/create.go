@@ -15,7 +15,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/client/admin"
-	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // Created is the result of Create.
@@ -71,7 +70,6 @@ func Create(ctx context.Context, cl *admin.Client, spec Spec) (Created, error) {
 	if err := createOwnTopics(ctx, cl, spec.Name, plan); err != nil {
 		return created, incomplete(spec.Name, err)
 	}
-	cl.AwaitPropagation(ctx)
 	topic, err := awaitTopic(ctx, cl, spec.Topic)
 	if err == nil && !plan.isStarted {
 		err = startAtEarliest(ctx, cl, spec.Name, topic)
@@ -98,11 +96,11 @@ func isCompacted(ctx context.Context, cl *admin.Client, topic string) bool {
 func createOwnTopics(ctx context.Context, cl *admin.Client, queue string, plan queuePlan) error {
 	ids := plan.createdTopics
 	for _, t := range plan.topics {
-		id, err := createTopic(ctx, cl, t, cl.Kadm.CreateTopics)
+		created, err := cl.CreateTopics(ctx, []string{t.name}, t.options())
 		if err != nil {
 			return err
 		}
-		ids = append(ids, id.String())
+		ids = append(ids, created[0].ID)
 		noted := map[string]*string{createdTopicsKey: new(strings.Join(ids, ","))}
 		if err := alterGroupConfigs(ctx, cl, queue, noted); err != nil {
 			return err
@@ -317,7 +315,9 @@ func missingTopics(ctx context.Context, cl *admin.Client, spec Spec, mayUseExist
 		missing = slices.Insert(missing, 0, deadLetters) // before any record can fail
 	}
 	for _, t := range missing {
-		if _, err := createTopic(ctx, cl, t, cl.Kadm.ValidateCreateTopics); err != nil {
+		options := t.options()
+		options.DryRun = true
+		if _, err := cl.CreateTopics(ctx, []string{t.name}, options); err != nil {
 			return nil, err
 		}
 	}
@@ -365,16 +365,12 @@ func checkTopic(ctx context.Context, cl *admin.Client, t topicSpec, mayExist boo
 	return existing, nil
 }
 
-// topicCreator is kadm's CreateTopics or ValidateCreateTopics.
-type topicCreator func(context.Context, int32, int16, map[string]*string, ...string) (kadm.CreateTopicResponses, error)
-
-func createTopic(ctx context.Context, cl *admin.Client, t topicSpec, create topicCreator) (ident.TopicID, error) {
-	const brokerDefault = -1
-	partitions := cmp.Or(t.partitions, brokerDefault)
-	replication := cmp.Or(t.replication, brokerDefault)
-	responses, err := create(ctx, partitions, replication, t.configs, t.name)
-	r := responses[t.name]
-	return ident.TopicID(r.ID), admin.TranslateError(cmp.Or(err, r.Err), t.name, r.ErrMessage)
+func (t topicSpec) options() admin.CreateTopicOptions {
+	return admin.CreateTopicOptions{
+		Partitions:  cmp.Or(t.partitions, admin.BrokerDefault),
+		Replication: cmp.Or(t.replication, admin.BrokerDefault),
+		Configs:     t.configs,
+	}
 }
 
 // awaitTopic returns the metadata of a topic that may just have been created.

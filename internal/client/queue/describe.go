@@ -97,7 +97,7 @@ func Describe(
 	if err != nil {
 		return newQueueDescription(q), err
 	}
-	d := Count(ctx, cl, q, now)
+	d := DescribeBacklog(ctx, cl, q, now)
 	if q.DeadLetterTopic != "" {
 		d.Dead, err = countDeadLetters(ctx, cl, q, deadLetterBudget)
 	}
@@ -111,8 +111,8 @@ func newQueueDescription(q Queue) Description {
 	return Description{Queue: q, Partitions: []Partition{}, OldestLocks: []Lock{}, Problems: []string{}}
 }
 
-// Count is Describe without the dead letters. It needs only DESCRIBE on the group and q.Topics.
-func Count(ctx context.Context, cl *admin.Client, q Queue, now time.Time) Description {
+// DescribeBacklog is Describe without the dead letters. It needs only DESCRIBE on the group and q.Topics.
+func DescribeBacklog(ctx context.Context, cl *admin.Client, q Queue, now time.Time) Description {
 	d := newQueueDescription(q)
 	for _, topic := range q.Topics {
 		details, err := cl.TopicDetails(ctx, topic)

@@ -39,9 +39,9 @@ const (
 	protocolKafka  = "stream"
 )
 
-// IsStreamsTopic reports whether a topic is named like a changelog or repartition topic of any
+// HasInternalName reports whether a topic is named like a changelog or repartition topic of any
 // application. The name is all that is left once the group of a stopped application has expired.
-func IsStreamsTopic(topic string) bool {
+func HasInternalName(topic string) bool {
 	start := strings.Index(topic, "-")
 	return start > 0 && streamstopic.IsInternal(topic[:start], topic)
 }

@@ -106,10 +106,10 @@ func mayHaveRecords(ctx context.Context, cl *admin.Client, topic string) bool {
 // ownershipTimeout keeps an unavailable coordinator from delaying a list of topics for long.
 const ownershipTimeout = 2 * time.Second
 
-// FindTopics returns those of topics that a streams application uses as internal topics, according
+// FindInternalTopics returns those of topics that a streams application uses as internal topics, according
 // to its topology or its offsets. A name proves nothing, and neither does a group that cannot be read.
-func FindTopics(ctx context.Context, cl *admin.Client, topics []string) map[string]bool {
-	if !slices.ContainsFunc(topics, IsStreamsTopic) {
+func FindInternalTopics(ctx context.Context, cl *admin.Client, topics []string) map[string]bool {
+	if !slices.ContainsFunc(topics, HasInternalName) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, ownershipTimeout)

@@ -106,7 +106,7 @@ func Reset(ctx context.Context, cl *admin.Client, a *Application, o ResetOptions
 	if o.DryRun || len(result.Topics) == 0 {
 		return result, nil
 	}
-	if err := deleteInternalTopics(ctx, cl, result.Topics); err != nil {
+	if _, err := cl.DeleteTopics(ctx, result.Topics, admin.DeleteTopicOptions{IfExists: true}); err != nil {
 		// The new offsets have replaced the checkpoints that proved whose the changelogs are.
 		return result, &admin.Error{
 			Message: fmt.Sprintf("the offsets of %s are reset, but its internal topics are not all deleted: %v",
@@ -116,20 +116,6 @@ func Reset(ctx context.Context, cl *admin.Client, a *Application, o ResetOptions
 		}
 	}
 	return result, nil
-}
-
-func deleteInternalTopics(ctx context.Context, cl *admin.Client, topics []string) error {
-	responses, err := cl.Kadm.DeleteTopics(ctx, topics...)
-	if err != nil {
-		return admin.Translate(err)
-	}
-	for _, r := range responses.Sorted() {
-		if r.Err != nil {
-			return admin.TranslateError(r.Err, r.Topic, r.ErrMessage)
-		}
-	}
-	cl.AwaitPropagation(ctx) // a restarted application would not recreate a topic that a broker still lists
-	return nil
 }
 
 // rejoinWait is how long a live member may take to notice its removal and rejoin. It is slightly

@@ -135,7 +135,7 @@ type logDir struct {
 }
 
 func describeLogDirs(ctx context.Context, s *session, broker int32) (dirs []logDir, err error) {
-	described, err := s.kadm.DescribeBrokerLogDirs(ctx, broker, nil /* all topics */)
+	described, err := s.admin.Kadm.DescribeBrokerLogDirs(ctx, broker, nil /* all topics */)
 	for _, d := range described.Sorted() {
 		dir := logDir{
 			Path:        d.Dir,

@@ -35,10 +35,8 @@ func alterConfig(ctx context.Context, s *session, kind kmsg.ConfigResourceType, 
 		change = admin.ConfigChange{Key: req.Key, Value: value}
 	}
 	names, changes := []string{req.Name}, []admin.ConfigChange{change}
-	for _, warning := range s.admin.FindDataLoss(ctx, kind, names, changes) { // at most one
-		if err := req.require(warning); err != nil {
-			return err
-		}
+	if err := req.require(s.admin.FindDataLoss(ctx, kind, names, changes)); err != nil {
+		return err
 	}
 	return s.admin.AlterConfigs(ctx, kind, names, changes)
 }

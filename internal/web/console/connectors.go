@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"errors"
 	"net/http"
 	"time"
@@ -15,27 +16,23 @@ type connectorRow struct {
 	System admin.ConnectorSystem `json:"system"`
 }
 
-// listConnectors returns the status of the PostgreSQL connectors and the Iceberg sinks. It leaves out a
-// system whose reports the user may not read, unless that applies to both.
+// listConnectors returns the status of the PostgreSQL connectors and the Iceberg sinks. If the reports
+// of only one system can be read, it returns those.
 func listConnectors(s *session, r *http.Request) (any, error) {
-	systems := []admin.ConnectorSystem{admin.Postgres, admin.Iceberg}
 	rows := []connectorRow{}
-	var denials []error
-	for _, system := range systems {
+	var failure error
+	for _, system := range []admin.ConnectorSystem{admin.Postgres, admin.Iceberg} {
 		connectors, err := s.admin.ListConnectors(r.Context(), system, time.Now())
-		if errors.Is(err, kerr.TopicAuthorizationFailed) {
-			denials = append(denials, err)
-			continue
-		}
-		if err != nil {
-			return nil, err
-		}
+		failure = cmp.Or(failure, err)
 		for _, status := range connectors {
 			rows = append(rows, connectorRow{status, system})
 		}
 	}
-	if len(denials) == len(systems) {
-		return nil, errors.Join(denials...)
+	switch {
+	case len(rows) == 0:
+		return rows, failure
+	case failure == nil || errors.Is(failure, kerr.TopicAuthorizationFailed): // as other lists omit what is denied
+		return rows, nil
 	}
-	return rows, nil
+	return incompleteList{rows: rows, warning: failure.Error()}, nil
 }

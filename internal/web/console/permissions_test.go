@@ -65,6 +65,7 @@ func TestOfferedActions(t *testing.T) {
 	for _, line := range []string{
 		"ALLOW CREATE topic prefixed shop.",
 		"ALLOW WRITE topic prefixed shop.",
+		"ALLOW CREATE topic literal unseen",
 		"DENY WRITE topic literal shop.audit",
 		"ALLOW READ topic literal orders",
 		"ALLOW READ group literal billing",
@@ -98,6 +99,7 @@ func TestOfferedActions(t *testing.T) {
 		}
 	}
 	b.expect(403, "GET /api/broker/traffic?id=1", "")
+	b.post("topic/create", newTopic{Name: "unseen"}, nil) // ann may not describe it
 	b.expect(403, "GET /api/clients", "")
 	b.expect(403, "GET /api/client?instance=x", "")
 

@@ -167,7 +167,7 @@ func (handle apiHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // warningHeader carries a warning that the page shows above the rows of a list.
 const warningHeader = "X-Moldau-Warning"
 
-// incompleteList is a result whose rows lack those of a coordinator partition without a leader.
+// incompleteList is a result that lacks some rows, such as those of a coordinator without a leader.
 type incompleteList struct {
 	rows    any
 	warning string
@@ -202,13 +202,14 @@ type consent struct {
 	Accepted string // the risk that the user has seen and accepted
 }
 
-// require returns a riskError unless the user has accepted exactly this risk. So a user who changes
-// the form afterwards is asked again.
-func (c consent) require(risk string) error {
-	if c.Accepted == risk {
+// require returns a riskError if there are risks, unless the user has accepted exactly these. So a user
+// who changes the form afterwards is asked again.
+func (c consent) require(risks []string) error {
+	text := strings.Join(risks, "; ")
+	if text == "" || text == c.Accepted {
 		return nil
 	}
-	return riskError(risk)
+	return riskError(text)
 }
 
 // riskError is a refusal that the user may override. The browser offers that with the message.

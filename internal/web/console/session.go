@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sr"
 
@@ -27,7 +26,6 @@ type session struct {
 	user     string
 	options  []kgo.Opt
 	kafka    *kgo.Client
-	kadm     *kadm.Client
 	admin    *admin.Client
 	history  *history           // periodic samples for the charts
 	traffic  trafficWindows     // earlier readings of the brokers' request counters
@@ -100,7 +98,6 @@ func (c *Console) startSessionLocked(l *login) (_ *session, err error) {
 	if s.kafka, err = kgo.NewClient(s.options...); err != nil {
 		return nil, err
 	}
-	s.kadm = kadm.NewClient(s.kafka)
 	s.admin = admin.NewClient(s.kafka)
 	ctx, cancel := context.WithCancel(c.running)
 	s.end = cancel

@@ -3,7 +3,6 @@ package console
 import (
 	"cmp"
 	"context"
-	"errors"
 	"net/http"
 	"time"
 
@@ -40,7 +39,7 @@ func listTopics(s *session, r *http.Request) (any, error) {
 	// The brokers report their faulty replicas, which the metadata does not show.
 	replicas := s.admin.ReadReplicaHealth(r.Context(), details)
 	lags := largestLags(latest.Activity)
-	ofApplications := streamsadmin.FindTopics(r.Context(), s.admin, details.Names())
+	ofApplications := streamsadmin.FindInternalTopics(r.Context(), s.admin, details.Names())
 	rows := make([]topicRow, 0, len(details))
 	for _, d := range details.Sorted() {
 		row := topicRow{TopicSummary: admin.SummarizeTopic(d, replicas), TopicUsage: latest.Usage(d)}
@@ -136,12 +135,17 @@ func deleteTopic(ctx context.Context, s *session, req named) (any, error) {
 }
 
 type partitionCount struct {
+	consent
 	Name       string
 	Partitions int // the new total
 }
 
 func addPartitions(ctx context.Context, s *session, req partitionCount) (any, error) {
-	return nil, s.admin.AddPartitions(ctx, []string{req.Name}, req.Partitions)
+	topics := []string{req.Name}
+	if err := req.require(s.admin.FindMovedKeys(ctx, topics, req.Partitions)); err != nil {
+		return nil, err
+	}
+	return nil, s.admin.AddPartitions(ctx, topics, req.Partitions)
 }
 
 type replicaChange struct {
@@ -156,16 +160,16 @@ func changeReplicas(ctx context.Context, s *session, req replicaChange) (any, er
 	if len(req.Replicas) == 0 { // PlanMove would change only the leader
 		return nil, invalidf("a partition needs at least one replica")
 	}
-	move := admin.MoveRequest{Topic: req.Name, Partitions: []int32{req.Partition}, Replicas: req.Replicas}
-	plan, err := s.admin.PlanMove(ctx, move)
-	if errors.Is(err, admin.ErrNeedsForce) {
-		if err := req.require(err.Error()); err != nil {
-			return nil, err
-		}
-		move.Force = true
-		plan, err = s.admin.PlanMove(ctx, move)
-	}
+	plan, err := s.admin.PlanMove(ctx, admin.MoveRequest{
+		Topic:      req.Name,
+		Partitions: []int32{req.Partition},
+		Replicas:   req.Replicas,
+		Force:      true, // the risks are then in the plan
+	})
 	if err != nil {
+		return nil, err
+	}
+	if err := req.require(plan.Risks); err != nil {
 		return nil, err
 	}
 	return nil, s.admin.StartMoves(ctx, plan)

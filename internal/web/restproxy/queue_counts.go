@@ -45,7 +45,7 @@ func (rq *request) countQueue() error {
 	}
 	counted := rq.client.queue.Queue
 	counted.Topics = topics
-	d := queue.Count(ctx, rq.client.admin, counted, time.Now())
+	d := queue.DescribeBacklog(ctx, rq.client.admin, counted, time.Now())
 	if d.IsPartial {
 		return errorf(codeUnavailable, "%s", d.Problems[0])
 	}

@@ -45,8 +45,10 @@ export function connectorsPage(page) {
   });
   page.setHeader({ title: 'Connectors' });
   page.show(errors, connectors, tables);
-  page.poll(async () => {
-    const all = (await get('connectors')).map((c) => ({ ...c, kind: `${systems[c.system]} ${c.kind}` }));
+  page.pollList(() => get('connectors'), update);
+
+  function update(listed) {
+    const all = listed.map((c) => ({ ...c, kind: `${systems[c.system]} ${c.kind}` }));
     const subjectOf = (c) => `${c.name} (${c.kind})`; // a source and its sink often have the same name
     const allTables = all.flatMap((c) => (c.tables ?? []).map((t) => ({ ...t, connector: subjectOf(c) })));
     const reports = [
@@ -57,5 +59,5 @@ export function connectorsPage(page) {
     errors.update(reports.filter((report) => report.error));
     connectors.update(all);
     tables.update(allTables);
-  });
+  }
 }

@@ -167,10 +167,12 @@ export function manageCard(page, name) {
       content: field(
         'New total',
         input('partitions', { type: 'number', min: 2, required: true }),
-        'Keys will map to other partitions. Partitions cannot be removed again.',
+        'Partitions cannot be removed again.',
       ),
-      submit: ({ partitions }) =>
-        post('topic/partitions', { name, partitions: +partitions }).then(() => `${name} has ${partitions} partitions`),
+      async submit({ partitions, accepted }) {
+        await post('topic/partitions', { name, partitions: +partitions, accepted });
+        return `${name} has ${partitions} partitions`;
+      },
     });
   const trim = () =>
     confirm({

@@ -1,0 +1,60 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/moldau/moldau/internal/proto/ident"
+)
+
+// MovedKeysWarning is the risk of adding partitions to a topic that has records. Partitions cannot be
+// removed again.
+const MovedKeysWarning = "with more partitions, new records of a key can go to another partition than its old ones"
+
+// CheckAddPartitions returns the error with which AddPartitions refuses topics before anything is sent.
+func CheckAddPartitions(topics []string) error {
+	i := slices.IndexFunc(topics, ident.IsInternalTopic)
+	if i < 0 {
+		return nil
+	}
+	return &Error{Message: fmt.Sprintf("cannot add partitions to %s: "+
+		"its coordinators would look for the state of groups or transactions in the wrong ones", topics[i])}
+}
+
+// FindMovedKeys returns a MovedKeysWarning for each of the topics that has records and fewer than total
+// partitions. It passes over a topic that cannot be described, because AddPartitions reports that.
+func (cl *Client) FindMovedKeys(ctx context.Context, topics []string, total int) (warnings []string) {
+	details, _ := cl.topicMetadata(ctx, topics...)
+	for _, d := range details.Sorted() {
+		if d.Err != nil || d.IsInternal || len(d.Partitions) >= total {
+			continue
+		}
+		bounds, err := cl.FetchOffsetBounds(ctx, map[string][]int32{d.Topic: d.Partitions.Numbers()}, ReadUncommitted)
+		ends := slices.Collect(maps.Values(bounds.End[d.Topic]))
+		if err != nil || slices.ContainsFunc(ends, func(end int64) bool { return end > 0 }) {
+			warnings = append(warnings, d.Topic+": "+MovedKeysWarning)
+		}
+	}
+	return warnings
+}
+
+// AddPartitions raises the number of partitions of each topic to total. A front end first shows what
+// FindMovedKeys returns.
+func (cl *Client) AddPartitions(ctx context.Context, topics []string, total int) error {
+	if err := CheckAddPartitions(topics); err != nil {
+		return err
+	}
+	responses, err := cl.Kadm.UpdatePartitions(ctx, total, topics...)
+	if err != nil {
+		return TranslateFor(err, topics[0])
+	}
+	cl.AwaitPropagation(ctx)
+	var errs []error
+	for _, r := range responses.Sorted() {
+		errs = append(errs, TranslateError(r.Err, r.Topic, r.ErrMessage))
+	}
+	return errors.Join(errs...)
+}
