@@ -62,3 +62,14 @@ func TestTerminalIsAskedBeforeDataLoss(t *testing.T) {
 		}
 	}
 }
+
+func TestTerminalIsAskedBeforeReplicasAreRemoved(t *testing.T) {
+	s := newQueueShell(t, 2)
+	s.do("topic create t -r 2")
+	var stderr strings.Builder
+	code := Run(t.Context(), "", strings.Fields("topic alter t -r 1"), s.env, terminalWith(t, "n"), io.Discard, &stderr)
+	if code != exitFailed || !strings.Contains(stderr.String(), "t would have only 1 replica") {
+		t.Errorf("exit code %d: %s", code, &stderr)
+	}
+	s.matchSteps([]step{{"topic describe t", exitOK, `replication +2`}})
+}

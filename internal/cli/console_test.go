@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/node/broker"
 	"github.com/moldau/moldau/internal/testkit/cluster"
 	"github.com/moldau/moldau/internal/web/console"
@@ -123,6 +124,7 @@ func TestConsoleRefusesWhatCommandsRefuse(t *testing.T) {
 func TestConsoleAsksBeforeDataLoss(t *testing.T) {
 	f := newFrontEnds(t)
 	f.mustRun("", "topic", "create", "orders", "-c", "min.compaction.lag.ms=1h")
+	f.mustRun("x\n", "produce", "orders")
 	const loss = " can make the brokers delete records"
 	for _, c := range []struct{ path, name, key, value, risk string }{
 		{"topic/config", "orders", "retention.ms", "101h", ""},
@@ -150,13 +152,23 @@ func TestConsoleAsksBeforeDataLoss(t *testing.T) {
 			t.Errorf("%+v: with consent, got %+v", c, got)
 		}
 	}
-	f.matchSteps([]step{{"config describe topic orders", exitOK, `delete.retention.ms +3600000 +topic`}})
+	f.matchSteps([]step{
+		{"config describe topic orders", exitOK, `delete.retention.ms +3600000 +topic`},
+		{"topic alter --regex ord.* -c retention.ms=1h", exitFailed, `orders: retention.ms=1h` + loss},
+	})
 
-	if got := f.post("topic/partitions", `{"name":"orders","partitions":2}`); got != (refusal{}) {
-		t.Errorf("more partitions for an empty topic: %+v", got)
-	}
-	f.mustRun("x\n", "produce", "orders")
-	if got := f.post("topic/partitions", `{"name":"orders","partitions":3}`); !got.IsRisk {
-		t.Errorf("more partitions for a topic with records: %+v", got)
+	f.mustRun("", "topic", "create", "empty")
+	for _, c := range []struct{ path, body, risk string }{
+		{"topic/config", `{"name":"empty","key":"retention.ms","value":"1h"}`, ""},
+		{"topic/partitions", `{"name":"empty","partitions":2}`, ""},
+		{"topic/partitions", `{"name":"orders","partitions":2}`, "orders: " + admin.MovedKeysWarning},
+		// The topic has 100 hours. Broker 3 has 99, and then 103 as the others.
+		{"topic/config", `{"name":"orders","key":"retention.ms"}`, "orders: the inherited retention.ms=99h" + loss},
+		{"broker/config", `{"name":"3","key":"log.retention.ms","value":"103h"}`, ""},
+		{"topic/config", `{"name":"orders","key":"retention.ms"}`, ""},
+	} {
+		if got := f.post(c.path, c.body); got.Message != c.risk {
+			t.Errorf("%+v: got %+v", c, got)
+		}
 	}
 }

@@ -54,7 +54,7 @@ func TestPatterns(t *testing.T) {
 		{"group seek g2 --topic a-2 --to 0", exitOK, ``},
 		{"group list -r .1", exitOK, `^GROUP.*LAG\ng1 .* 1\n$`},
 		{"group describe -r g.", exitOK, `(?s)group +g1\n.*group +g2\n`},
-		{"topic alter --regex a.1 -c retention.ms=7", exitFailed, `a\.1\nax1\na\.1: retention.ms=7 can make .*\nax1: .*\n.*nothing was changed`},
+		{"topic alter --regex a.1 -c retention.ms=7", exitFailed, `a\.1\nax1\n.*nothing was changed`},
 		{"topic alter --regex a.1 -c retention.ms=7 --dry-run", exitOK, `nothing was altered`},
 		{"config describe topic ax1 --key retention.ms", exitOK, `default`},
 		{"topic alter --regex a.1 -c retention.ms=7 -y", exitOK, `^a\.1 altered\nax1 altered\n$`},

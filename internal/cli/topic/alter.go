@@ -153,6 +153,10 @@ func changeReplicationFactor(ctx context.Context, c *command.CLI, o topicAlterOp
 		if err != nil {
 			return nil, err
 		}
-		return cl.Admin.PlanReplicationFactor(ctx, names, o.factor)
+		plan, err := cl.Admin.PlanReplicationFactor(ctx, names, o.factor)
+		if err != nil || o.moves.DryRun {
+			return plan, err
+		}
+		return plan, c.AskAboutRisks(ctx, o.yes, "remove replicas", func() []string { return plan.Risks })
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/config"
@@ -80,7 +81,8 @@ func InheritingKey(brokerKey string) string {
 
 // FindDataLoss returns a warning for each of the changes that can delete records, such as
 // "orders: retention.ms=1h can make the brokers delete records". It takes the arguments of AlterConfigs.
-// If the present values cannot be read, any limit counts as a lower one.
+// A topic without records has nothing to lose. If the present values cannot be read, any limit
+// counts as a lower one.
 func (cl *Client) FindDataLoss(
 	ctx context.Context, kind kmsg.ConfigResourceType, names []string, changes []ConfigChange,
 ) (warnings []string) {
@@ -88,58 +90,72 @@ func (cl *Client) FindDataLoss(
 		if change.Op == ConfigSubtract {
 			continue
 		}
-		var losers []string
 		switch kind {
 		case kmsg.ConfigResourceTypeTopic:
-			losers = cl.findLosingTopics(ctx, names, change)
+			warnings = append(warnings, cl.findTopicLosses(ctx, names, change)...)
 		case kmsg.ConfigResourceTypeBroker:
-			losers = cl.findLosingBrokers(ctx, names, change)
+			warnings = append(warnings, cl.findBrokerLosses(ctx, names, change)...)
 		default: // the configs of other resources delete no records
-		}
-		for _, name := range losers {
-			warnings = append(warnings, name+": "+DescribeDataLoss(change.Key, change.newValue()))
 		}
 	}
 	return warnings
 }
 
-func (cl *Client) findLosingTopics(ctx context.Context, topics []string, change ConfigChange) []string {
+func (cl *Client) findTopicLosses(ctx context.Context, topics []string, change ConfigChange) (warnings []string) {
 	if lossRules[change.Key] == nil {
 		return nil
 	}
+	values, origin := []string{change.Value}, ""
+	if change.Op == ConfigDelete {
+		values, origin = cl.topicDefaults(ctx, "" /* all brokers */, change.Key), "the inherited "
+	}
 	present, _ := cl.TopicConfigs(ctx, topics, change.Key)
-	return slices.DeleteFunc(slices.Clone(topics), func(topic string) bool {
-		return !LosesData(change.Key, present[topic][change.Key], change.newValue())
-	})
+	for _, d := range cl.findTopicsWithRecords(ctx, topics) {
+		loses := func(value string) bool { return LosesData(change.Key, present[d.Topic][change.Key], &value) }
+		if change.Op == ConfigDelete && slices.Contains(values, "") {
+			warnings = append(warnings, d.Topic+": "+DescribeDataLoss(change.Key, nil /* value */))
+		} else if i := slices.IndexFunc(values, loses); i >= 0 {
+			warnings = append(warnings, d.Topic+": "+origin+DescribeDataLoss(change.Key, &values[i]))
+		}
+	}
+	return warnings
 }
 
-// findLosingBrokers returns descriptions of the named brokers whose default for topics would keep less.
-func (cl *Client) findLosingBrokers(ctx context.Context, names []string, change ConfigChange) (losers []string) {
+func (cl *Client) findBrokerLosses(ctx context.Context, brokers []string, change ConfigChange) (warnings []string) {
 	topicKey := InheritingKey(change.Key)
 	if topicKey == "" {
 		return nil
 	}
-	loses := func(broker string) bool {
-		return LosesData(topicKey, cl.topicDefault(ctx, broker, topicKey), change.newValue())
-	}
-	for _, name := range names {
-		if name != "" {
-			if loses(name) {
-				losers = append(losers, "broker "+name)
-			}
-			continue
+	loses := func(old string) bool { return LosesData(topicKey, old, change.newValue()) }
+	for _, broker := range brokers {
+		subject := "broker " + broker
+		if broker == "" {
+			subject = "all brokers"
 		}
-		// The cluster's own configs lack the values from the brokers' files, so each broker is asked.
-		brokers, err := cl.Kadm.ListBrokers(ctx)
-		losesOnID := func(id int32) bool { return loses(strconv.Itoa(int(id))) }
-		if err != nil || slices.ContainsFunc(brokers.NodeIDs(), losesOnID) {
-			losers = append(losers, "all brokers")
+		if slices.ContainsFunc(cl.topicDefaults(ctx, broker, topicKey), loses) {
+			warnings = append(warnings, subject+": "+DescribeDataLoss(change.Key, change.newValue()))
 		}
 	}
-	return losers
+	return warnings
 }
 
-// topicDefault returns the value of a topic config that topics inherit on a broker, or "" if unknown.
+// topicDefaults returns the value of a topic config that topics inherit on a broker, or on each broker
+// if that is "". An unknown value is "". The cluster's own configs lack the values from the brokers'
+// files, so each broker is asked.
+func (cl *Client) topicDefaults(ctx context.Context, broker, topicKey string) (values []string) {
+	if broker != "" {
+		return []string{cl.topicDefault(ctx, broker, topicKey)}
+	}
+	brokers, err := cl.Kadm.ListBrokers(ctx)
+	if err != nil {
+		return []string{""}
+	}
+	for _, id := range brokers.NodeIDs() {
+		values = append(values, cl.topicDefault(ctx, strconv.Itoa(int(id)), topicKey))
+	}
+	return values
+}
+
 func (cl *Client) topicDefault(ctx context.Context, broker, topicKey string) string {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -156,4 +172,28 @@ func (cl *Client) topicDefault(ctx context.Context, broker, topicKey string) str
 		}
 	}
 	return ""
+}
+
+// findTopicsWithRecords returns those of the topics that have had records, or for which that is
+// unknown. It omits a topic that does not exist, because the change itself reports that.
+func (cl *Client) findTopicsWithRecords(ctx context.Context, topics []string) []kadm.TopicDetail {
+	details, err := cl.topicMetadata(ctx, topics...)
+	if err != nil {
+		var all []kadm.TopicDetail
+		for _, topic := range topics {
+			all = append(all, kadm.TopicDetail{Topic: topic})
+		}
+		return all
+	}
+	partitions := map[string][]int32{}
+	for _, d := range details {
+		partitions[d.Topic] = d.Partitions.Numbers()
+	}
+	ends := cl.OptionalOffsets(ctx, partitions, TimestampLatest)
+	return slices.DeleteFunc(details.Sorted(), func(d kadm.TopicDetail) bool {
+		return !slices.ContainsFunc(partitions[d.Topic], func(partition int32) bool {
+			end := ends.Lookup(d.Topic, partition)
+			return end == nil || *end > 0
+		})
+	})
 }

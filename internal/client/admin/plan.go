@@ -25,7 +25,7 @@ type Plan struct {
 	Bytes   int64           `json:"bytes"` // to be copied by all moves
 	// Elections is the number of partitions that do not move, but return to their preferred leader.
 	Elections int `json:"elections"`
-	// Risks are the warnings that MoveRequest.Force has overridden.
+	// Risks say how partitions become less safe. A front end asks before it applies such a plan.
 	Risks []string `json:"risks,omitempty"`
 
 	elect  kadm.TopicsSet // partitions whose preferred leader should lead afterwards
@@ -161,7 +161,17 @@ func (cl *Client) PlanReplicationFactor(ctx context.Context, topics []string, fa
 			targets[i] = current.partitions[i].Replicas
 		}
 	}
-	return current.plan(targets, electNone)
+	plan, err := current.plan(targets, electNone)
+	if err != nil {
+		return nil, err
+	}
+	for _, topic := range topics {
+		if slices.ContainsFunc(plan.Moves, func(m Move) bool { return m.Topic == topic && len(m.To) < len(m.From) }) {
+			plan.Risks = append(plan.Risks, fmt.Sprintf("%s would have only %s, and so survive fewer failures",
+				topic, humanize.Plural(int64(factor), "replica")))
+		}
+	}
+	return plan, nil
 }
 
 // assignment is the state that a plan starts from.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/moldau/moldau/internal/proto/ident"
@@ -25,16 +24,10 @@ func CheckAddPartitions(topics []string) error {
 }
 
 // FindMovedKeys returns a MovedKeysWarning for each of the topics that has records and fewer than total
-// partitions. It passes over a topic that cannot be described, because AddPartitions reports that.
+// partitions.
 func (cl *Client) FindMovedKeys(ctx context.Context, topics []string, total int) (warnings []string) {
-	details, _ := cl.topicMetadata(ctx, topics...)
-	for _, d := range details.Sorted() {
-		if d.Err != nil || d.IsInternal || len(d.Partitions) >= total {
-			continue
-		}
-		bounds, err := cl.FetchOffsetBounds(ctx, map[string][]int32{d.Topic: d.Partitions.Numbers()}, ReadUncommitted)
-		ends := slices.Collect(maps.Values(bounds.End[d.Topic]))
-		if err != nil || slices.ContainsFunc(ends, func(end int64) bool { return end > 0 }) {
+	for _, d := range cl.findTopicsWithRecords(ctx, topics) {
+		if len(d.Partitions) < total && !d.IsInternal { // AddPartitions refuses an internal one
 			warnings = append(warnings, d.Topic+": "+MovedKeysWarning)
 		}
 	}

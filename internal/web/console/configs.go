@@ -44,12 +44,21 @@ func alterConfig(ctx context.Context, s *session, kind kmsg.ConfigResourceType, 
 type documentedConfig struct {
 	admin.ConfigEntry
 	Doc string `json:"doc"`
+	// IsTopicDefault marks a broker config that should be the same on all brokers.
+	IsTopicDefault bool `json:"isTopicDefault"`
 }
 
 func documentConfigs(scope config.Scope, entries []admin.ConfigEntry) []documentedConfig {
 	documented := make([]documentedConfig, len(entries))
+	isTopicDefault := map[string]bool{}
+	for _, key := range config.Keys(config.ScopeTopic) {
+		for _, synonym := range key.Synonyms {
+			isTopicDefault[synonym.Name] = scope == config.ScopeBroker
+		}
+	}
 	for i, e := range entries {
 		documented[i].ConfigEntry = e
+		documented[i].IsTopicDefault = isTopicDefault[e.Key]
 		if key, ok := config.Lookup(scope, e.Key); ok {
 			documented[i].Doc = key.Doc
 		}

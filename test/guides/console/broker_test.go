@@ -33,7 +33,7 @@ func TestBrokerPage(t *testing.T) {
 	b.fill("[type=search]", "message.max.bytes")
 	b.inspect("configs")
 	b.click("Edit")
-	b.fill("value", "2097152", "scope", "cluster")
+	b.fill("value", "2097152") // a default of topics applies to all brokers unless the user says otherwise
 	b.see("2.0 MiB")
 	b.click("Save")
 	b.see("2097152 (2.0 MiB) cluster")

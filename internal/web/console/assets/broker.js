@@ -173,7 +173,7 @@ function editDialog(id, entry) {
     ['broker', `Broker ${id}`],
     ['cluster', 'All brokers'],
   ]);
-  if (source === 'cluster') scope.value = 'cluster';
+  if (source === 'cluster' || (entry.isTopicDefault && source !== 'broker')) scope.value = 'cluster';
   dialog({
     title: `Edit ${key}`,
     action: 'Save',

@@ -14,8 +14,10 @@ export const notice = (tone, title, ...details) =>
     h('div', h('strong', title), details),
   );
 export const warningNotice = (message) => notice('warn', capitalize(message));
+// asSentence keeps the case of a first word that is a name, such as user:alice or retention.ms.
+const asSentence = (message) => (/^[a-z]+[.:_]\w/.test(message) ? message : capitalize(message));
 export const errorNotice = (error) =>
-  notice('bad', capitalize(error.message), error.hint && h('p', capitalize(error.hint)));
+  notice('bad', asSentence(error.message), error.hint && h('p', capitalize(error.hint)));
 
 // stats shows [name, value] pairs. It skips arguments that are false or missing.
 export const stats = (...pairs) =>
