@@ -39,7 +39,7 @@ type FS interface {
 	// when the process exits.
 	Lock(name string) (io.Closer, error)
 	// Space returns the total size of dir's volume and the space available to this process, in
-	// bytes.
+	// bytes. Neither includes the free space that is reserved for root.
 	Space(dir string) (total, free int64, err error)
 	// OpenVolume returns the volume that holds dir. It fails with errors.ErrUnsupported if the
 	// system cannot sync a whole volume and report errors; the caller must then sync files

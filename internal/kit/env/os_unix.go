@@ -51,7 +51,16 @@ func space(dir string) (total, free int64, err error) {
 	if err := unix.Statfs(dir, &st); err != nil {
 		return 0, 0, &os.PathError{Op: "statfs", Path: dir, Err: err}
 	}
-	return int64(st.Blocks) * blockBytes(&st), int64(st.Bavail) * blockBytes(&st), nil
+	total, free = usableBlocks(&st)
+	return total * blockBytes(&st), free * blockBytes(&st), nil
+}
+
+// usableBlocks leaves out the free blocks that are reserved for root, as the percentage of df does.
+// They would otherwise count as used.
+func usableBlocks(st *unix.Statfs_t) (total, free int64) {
+	free = int64(st.Bavail)
+	reserved := max(int64(st.Bfree)-free, 0)
+	return int64(st.Blocks) - reserved, free
 }
 
 // counterparts returns nothing, because Unix has the POSIX errors themselves.

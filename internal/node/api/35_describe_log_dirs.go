@@ -6,6 +6,8 @@ package api
 // list requests all partitions.
 // Version notes: v3 adds a top-level error code; v4 the volume's total and usable bytes (KIP-827);
 // v5 the cordoned flag (KIP-1066).
+// Differs from Apache: The total bytes exclude the free blocks that the file system reserves for
+// root, so that the used share is the one that df shows.
 
 import (
 	"slices"
