@@ -13,6 +13,7 @@ func TestApplyPrunesQueues(t *testing.T) {
 	s.apply("queues: [{name: kept, topic: work}, {name: idle, topic: work, partitions: 2}, {name: busy}]", "", exitOK)
 	s.mustRun("job\n", "produce", "busy")
 	s.apply(kept, prune, exitFailed, "1 unfinished record", "moldau queue delete busy --force")
+	s.apply(kept, "--prune queues --scope idle-.*", exitUsage, "write 'idle-*'")
 	s.apply(kept, "--prune queues --scope idle", exitFailed, "- queue idle", "add --yes")
 	s.apply(kept, "--prune queues --scope idle --yes", exitOK, "applied 1 change")
 	s.apply(kept, "--prune queues --scope idle,kept --check", exitOK, "no changes")

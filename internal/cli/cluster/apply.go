@@ -101,6 +101,10 @@ func checkApplyPatterns(patterns []string) error {
 		if _, err := path.Match(pattern, ""); err != nil || pattern == "" {
 			return command.Usagef("%q is not a name or a pattern such as 'shop-*'", pattern)
 		}
+		// Other syntax of regular expressions is valid here, in a pattern or in a principal's name.
+		if err := command.CheckWildcard(pattern); err != nil && strings.Contains(pattern, ".*") {
+			return err
+		}
 	}
 	return nil
 }
