@@ -97,6 +97,9 @@ func (f *flink) runJob(_ context.Context, q nexmark.Query, id string) (u jobUsag
 	if _, err := fmt.Fscanln(f.results, &u.cpu); err != nil {
 		return u, fmt.Errorf("the job has reported no CPU time: %w", err)
 	}
-	u.peakBytes, err = f.MemoryPeak()
+	if u.peakBytes, err = f.MemoryPeak(); err != nil {
+		return u, err
+	}
+	u.anonymousBytes, err = f.AnonymousMemory()
 	return u, err
 }

@@ -21,9 +21,10 @@ import (
 type jobRunner func(ctx context.Context, q nexmark.Query, id string) (jobUsage, error)
 
 type jobUsage struct {
-	cpu        time.Duration
-	peakBytes  int64
-	stateBytes int64 // on disk, at the end
+	cpu            time.Duration
+	peakBytes      int64
+	anonymousBytes int64 // at the end
+	stateBytes     int64 // on disk, at the end
 }
 
 // measureMedian returns the repetition with the median CPU time.
@@ -78,6 +79,7 @@ func (b *bench) measure(ctx context.Context, q nexmark.Query, run jobRunner) (me
 		BrokerCPU:       (cpuAfter - cpuBefore).Seconds() / millions,
 		InternalMB:      internalBytes / 1e6 / millions,
 		JobMiB:          float64(job.peakBytes) / (1 << 20),
+		JobAnonymousMiB: float64(job.anonymousBytes) / (1 << 20),
 		BrokerMiB:       float64(brokerPeak) / (1 << 20),
 		StateMB:         float64(job.stateBytes) / 1e6,
 		EventsPerSecond: float64(b.events) / elapsed.Seconds(),
@@ -113,7 +115,8 @@ func (b *bench) runApplication(
 		return u, err
 	}
 	u.cpu = app.ProcessState.UserTime() + app.ProcessState.SystemTime()
-	if _, err := fmt.Sscan(string(out), &u.peakBytes); err != nil {
+	// The program of a baseline may print only the peak.
+	if n, err := fmt.Sscan(string(out), &u.peakBytes, &u.anonymousBytes); n == 0 {
 		return u, err
 	}
 	if b.onDisk {

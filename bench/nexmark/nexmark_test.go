@@ -26,6 +26,9 @@ func TestMoldauAlone(t *testing.T) {
 			t.Fatalf("%d runs: %v", len(r.Runs), err)
 		}
 		for _, m := range r.Runs {
+			if m.JobAnonymousMiB <= 0 || m.JobAnonymousMiB > m.JobMiB {
+				t.Errorf("%s has %.0f MiB of anonymous memory, of %.0f", m.Query, m.JobAnonymousMiB, m.JobMiB)
+			}
 			maxInternalMB, ok := map[string]float64{"q9": 700, "q11": 60, "q19": 500}[m.Query]
 			if ok && (m.InternalMB == 0 || m.InternalMB > maxInternalMB) {
 				t.Errorf("%s writes %.0f MB, want up to %.0f", m.Query, m.InternalMB, maxInternalMB)

@@ -18,6 +18,7 @@ type measurement struct {
 	BrokerCPU       float64 `json:"broker_cpu_seconds"`
 	InternalMB      float64 `json:"internal_topics_mb"`
 	JobMiB          float64 `json:"job_peak_mib"`
+	JobAnonymousMiB float64 `json:"job_anonymous_mib"`
 	BrokerMiB       float64 `json:"broker_peak_mib"`
 	StateMB         float64 `json:"state_on_disk_mb"`
 	EventsPerSecond float64 `json:"events_per_second"`
@@ -80,11 +81,12 @@ func (r *result) Failed() bool { return r.Ratios.Failed() }
 func (r *result) WriteTable(out io.Writer) error {
 	fmt.Fprintf(out, "%d events. CPU and internal topics are per million events, and memory is the peak.\n\n", r.Events)
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "query\tsystem\tjob CPU s\tbroker CPU s\tinternal MB\tjob MiB\tbroker MiB\tdisk state MB\t"+
-		"events/s\tright rows")
+	fmt.Fprintln(w, "query\tsystem\tjob CPU s\tbroker CPU s\tinternal MB\tjob MiB\tanonymous MiB\t"+
+		"broker MiB\tdisk state MB\tevents/s\tright rows")
 	for _, m := range r.Runs {
 		fmt.Fprintf(w, "%s\t%s\t", m.Query, m.System)
-		for _, v := range []float64{m.JobCPU, m.BrokerCPU, m.InternalMB, m.JobMiB, m.BrokerMiB, m.StateMB} {
+		figures := []float64{m.JobCPU, m.BrokerCPU, m.InternalMB, m.JobMiB, m.JobAnonymousMiB, m.BrokerMiB, m.StateMB}
+		for _, v := range figures {
 			fmt.Fprint(w, subject.FormatNumber(v), "\t")
 		}
 		fmt.Fprintf(w, "%.0f\t%d\n", m.EventsPerSecond, m.Rows)

@@ -1,5 +1,5 @@
 // Command app runs one Nexmark query to the end of its input, with default settings. It then prints its
-// peak resident memory in bytes.
+// peak resident memory and its current anonymous memory, in bytes.
 package main
 
 import (
@@ -34,7 +34,11 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println(peak)
+	anonymous, err := process.Memory(os.Getpid(), process.Anonymous)
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(peak, anonymous)
 }
 
 func run(o options) error {
