@@ -21,6 +21,7 @@ const segmentBytes = 8 << 20
 // CommitLog implements Log, the storage of the Raft entries, with the log type that partitions use.
 type CommitLog struct {
 	log   *commitlog.Log
+	fs    env.FS
 	clock env.Clock
 }
 
@@ -54,7 +55,7 @@ func OpenLog(e env.Env, dir string, shutdown commitlog.ShutdownKind) (*CommitLog
 			"or discard them and all later entries with: moldau log repair %s --truncate --apply",
 			commitlog.ErrCorrupt, d.File, d.Byte, d.Offset, d.Reason, refetchAdvice(dir), dir)
 	}
-	return &CommitLog{l, e.Clock}, nil
+	return &CommitLog{log: l, fs: e.FS, clock: e.Clock}, nil
 }
 
 // refetchAdvice starts the remedy for a corrupt file in dir. A voter must not go on with an older
@@ -106,11 +107,27 @@ func (l *CommitLog) Read(at moldau.Offset, bytesMax int) ([]byte, error) {
 // Truncate implements Log. Only uncommitted entries are truncated, so the recovery point, which is
 // the end of the newest checkpoint, never has to be lowered.
 func (l *CommitLog) Truncate(to moldau.Offset) error {
+	if err := l.checkSpaceToTruncate(to); err != nil {
+		return err
+	}
 	end, err := l.log.TruncateTo(to, nil /* no callback to save a lowered recovery point */)
 	if err == nil && end != to {
 		err = fmt.Errorf("the log ends at offset %d after it was truncated to %d", end, to)
 	}
 	return err
+}
+
+// checkSpaceToTruncate returns commitlog.ErrNoSpace unless the segment that contains offset to can be
+// copied. A truncation that runs out of space cannot be rolled back, and stops the node. A full disk
+// itself causes one: the active controller resigns, and its successor overwrites its last entries.
+func (l *CommitLog) checkSpaceToTruncate(to moldau.Offset) error {
+	const marginBytes = 1 << 20 // for the indexes and checkpoints, and for other writers
+	needed := l.log.SizeFrom(to) + marginBytes
+	_, free, err := l.fs.Space(l.log.Dir())
+	if err != nil || free >= needed { // If the free space is unknown, the truncation is still worth trying.
+		return nil
+	}
+	return fmt.Errorf("%w: %d bytes are needed, and %d are free", commitlog.ErrNoSpace, needed, free)
 }
 
 // DropPrefix implements Log. It advances the log start offset, and deletes the whole segments below

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/raft/v3/raftpb"
+
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 )
@@ -129,5 +131,45 @@ func TestSnapshotWithoutSpace(t *testing.T) {
 	}
 	if err := log.Close(); err != nil {
 		t.Fatal(err)
+	}
+}
+
+// An active controller whose disk fills up resigns, and then has to truncate its uncommitted entries.
+// That must wait for space like an append, instead of leaving a log that stops the node.
+func TestTruncationWaitsForSpace(t *testing.T) {
+	fs := memfs.New()
+	if err := fs.MkdirAll("/data"); err != nil {
+		t.Fatal(err)
+	}
+	e := env.Real()
+	e.FS = fs
+	log, err := OpenLog(e, "/data/m", 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer log.Close()
+	s, err := openStorage(log, e.Clock, entryID{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	entry := func(term, index uint64) *pb.Entry {
+		return &pb.Entry{Term: &term, Index: &index, Data: []byte("command")}
+	}
+	if _, err := s.append([]*pb.Entry{entry(1, 1), entry(1, 2), entry(1, 3)}, 1 /* commit */); err != nil {
+		t.Fatal(err)
+	}
+
+	fs.Capacity = log.log.Size()
+	rest, err := s.append([]*pb.Entry{entry(2, 2)}, 1 /* commit */)
+	if !lacksSpaceOrFiles(err) {
+		t.Fatalf("overwriting entries on a full disk: got %v, want an error that may be retried", err)
+	}
+
+	fs.Capacity = 0 // unlimited
+	if _, err := s.append(rest, 1 /* commit */); err != nil {
+		t.Fatalf("the retry with free space: %v", err)
+	}
+	if last, err := s.read(s.last()); err != nil || last.GetIndex() != 2 || last.GetTerm() != 2 {
+		t.Errorf("the log ends with %v, want entry 2 of term 2: %v", last, err)
 	}
 }
