@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -64,6 +65,9 @@ type cluster struct {
 
 	certificates *secured.Certificates // nil unless the cluster is secured
 	store        *objectStore          // nil unless the topics are tiered
+
+	// hasSkippedCorrupt is set once moldau log repair may have replaced records with empty batches.
+	hasSkippedCorrupt atomic.Bool
 }
 
 type node struct {

@@ -60,6 +60,9 @@ var diskFaults = []fault{
 				f.corrupt(segment)
 			}
 			mode := pickOne(f.rand, []string{"--truncate", "--skip-corrupt"})
+			if mode == "--skip-corrupt" {
+				f.hasSkippedCorrupt.Store(true)
+			}
 			_ = f.runCommand("log", "repair", f.a.dataDir(), "--apply", mode) // the node must cope with a refusal too
 		})
 	}},

@@ -130,7 +130,7 @@ func (w *uncleanWorkload) readPartition(
 	}
 	known := &w.uploaded[p.Partition]
 	for next := int64(0); next < end; {
-		records, err := fetch(ctx, leader, id, p, next)
+		values, err := fetchValues(ctx, leader, id, p, next)
 		if errors.Is(err, kerr.OffsetOutOfRange) {
 			w.t.Errorf("%s-%d is uploaded up to offset %d, but offset %d is out of range",
 				p.Topic, p.Partition, end, next)
@@ -138,13 +138,18 @@ func (w *uncleanWorkload) readPartition(
 		if err != nil {
 			return err
 		}
-		for _, r := range records[:min(int64(len(records)), end-next)] {
-			if next == int64(len(*known)) {
-				*known = append(*known, string(r.Value))
+		for _, value := range values[:min(int64(len(values)), end-next)] {
+			// An unclean election can choose a repaired replica, whose gaps are then uploaded.
+			if value == noRecord && !w.hasSkippedCorrupt.Load() {
+				w.t.Errorf("%s-%d has no record at the uploaded offset %d", p.Topic, p.Partition, next)
+				return nil
 			}
-			if r.Offset != next || string(r.Value) != (*known)[next] {
-				w.t.Errorf("%s-%d had the uploaded record %q at offset %d, and now has %q at %d",
-					p.Topic, p.Partition, (*known)[next], next, r.Value, r.Offset)
+			if next == int64(len(*known)) {
+				*known = append(*known, value)
+			}
+			if value != (*known)[next] {
+				w.t.Errorf("%s-%d had the uploaded record %q at offset %d, and now has %q",
+					p.Topic, p.Partition, (*known)[next], next, value)
 				return nil
 			}
 			next++
@@ -172,9 +177,13 @@ func remoteEnd(ctx context.Context, leader *kgo.Broker, p kadm.PartitionDetail) 
 	return got.Offset + 1, kerr.ErrorForCode(got.ErrorCode)
 }
 
-func fetch(
+// noRecord is the value of an offset that an empty batch covers, or that the log skips.
+const noRecord = ""
+
+// fetchValues returns one value for each offset of a fetch, from the given offset on.
+func fetchValues(
 	ctx context.Context, leader *kgo.Broker, id kadm.TopicID, p kadm.PartitionDetail, offset int64,
-) ([]*kgo.Record, error) {
+) ([]string, error) {
 	wanted := kmsg.NewFetchRequestTopicPartition()
 	wanted.Partition = p.Partition
 	wanted.CurrentLeaderEpoch = p.LeaderEpoch
@@ -190,9 +199,16 @@ func fetch(
 	if len(resp.Topics) == 0 {
 		return nil, fmt.Errorf("fetch failed with code %d", resp.ErrorCode)
 	}
-	got, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: offset},
+	got, end := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: offset},
 		&resp.Topics[0].Partitions[0], kgo.DefaultDecompressor(), nil)
-	return got.Records, got.Err
+	if got.Err != nil {
+		return nil, got.Err
+	}
+	values := slices.Repeat([]string{noRecord}, int(end-offset))
+	for _, r := range got.Records {
+		values[r.Offset-offset] = string(r.Value)
+	}
+	return values, nil
 }
 
 // check reads every record that was ever seen in the remote log from the store again. The workload
