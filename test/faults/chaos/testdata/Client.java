@@ -119,7 +119,24 @@ public class Client {
         System.out.println("waiting {" + String.join(",", oldest.values()) + "}");
     }
 
+    /**
+     * Starts a new consumer after a race in Kafka 4.4's client: its background thread can invalidate
+     * a position while poll advances it. The same consumer could skip the records of that poll.
+     */
     static void read() {
+        while (running) {
+            try {
+                readUntilError();
+            } catch (IllegalStateException e) {
+                if (!"Cannot set a new position without a valid current position".equals(e.getMessage())) {
+                    throw e;
+                }
+                System.err.println("restarting the reader: " + e);
+            }
+        }
+    }
+
+    static void readUntilError() {
         Map<TopicPartition, OffsetAndMetadata> uncommitted = new HashMap<>();
         try (var consumer = consumer(Map.of("group.id", name + "-readers", "group.protocol", "consumer"))) {
             consumer.subscribe(List.of(name + "-in"), new ConsumerRebalanceListener() {
