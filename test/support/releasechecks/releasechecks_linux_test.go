@@ -161,6 +161,10 @@ func TestOnlyWhatHasNotPassedOnTheCodeIsRepeated(t *testing.T) {
 	out.expectStarted("long/guides/tls", "docs")
 	out.expect("| endurance | " + first + " | passed |")
 
+	r.commit("docs/start/tested.md")
+	r.commit("docs/start/endurance.svg")
+	r.run(".ci/release-checks", 0).expectStarted("docs")
+
 	fixed := r.commit("main.go")
 	out = r.run(".ci/release-checks ci 'chaos-s*'", 0)
 	out.expectStarted("ci", "chaos-secure")
