@@ -66,7 +66,7 @@ type cluster struct {
 	certificates *secured.Certificates // nil unless the cluster is secured
 	store        *objectStore          // nil unless the topics are tiered
 
-	// hasSkippedCorrupt is set once moldau log repair may have replaced records with empty batches.
+	// hasSkippedCorrupt is set once moldau log repair may have replaced records of this round with empty batches.
 	hasSkippedCorrupt atomic.Bool
 }
 

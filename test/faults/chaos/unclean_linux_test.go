@@ -36,6 +36,7 @@ func (c *cluster) startUncleanWorkload(round int) *uncleanWorkload {
 		kept:     fmt.Sprint("unclean-kept-", round),
 		expiring: fmt.Sprint("unclean-expiring-", round),
 	}
+	c.hasSkippedCorrupt.Store(false) // no earlier repair has touched these topics
 	w.uploaded = make([][]string, len(uncleanReplicas))
 	w.createTopic(w.kept, "-1")
 	w.createTopic(w.expiring, "6000")
