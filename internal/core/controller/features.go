@@ -140,6 +140,9 @@ func checkLevel(im *metadata.Image, voters VoterVersions, feature string, level,
 	case want < supported[i].Min || want > supported[i].Max:
 		return bad("%s cannot be %d: the controller supports %d to %d",
 			feature, want, supported[i].Min, supported[i].Max)
+	case feature == wire.MoldauVersionFeature && isUnreleased(want):
+		return bad("%s cannot be %d: the level after %d is %d",
+			feature, want, wire.MoldauVersionFirst, wire.MoldauVersionSecond)
 	case kind < upgrade || kind > unsafeDowngrade:
 		return bad("unknown upgrade type %d: expected 1 (upgrade), 2 (safe downgrade) or 3 (unsafe downgrade)", kind)
 	case want < level && slices.Contains(ConstantFeatures(), feature):

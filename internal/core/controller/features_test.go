@@ -56,3 +56,19 @@ func TestFinalizingWaitsForAllNodes(t *testing.T) {
 		t.Errorf("with all nodes upgraded, the records are %v", recs)
 	}
 }
+
+func TestUnreleasedLevelsAreRefused(t *testing.T) {
+	for level := int16(2); level <= 7; level++ {
+		req := kmsg.NewPtrUpdateFeaturesRequest()
+		req.FeatureUpdates = []kmsg.UpdateFeaturesRequestFeatureUpdate{
+			{Feature: wire.MoldauVersionFeature, MaxVersionLevel: level},
+		}
+		if resp, recs := UpdateFeatures(upgradedCluster(), req, nil); resp.ErrorCode == 0 || len(recs) > 0 {
+			t.Errorf("the cluster is raised to level %d", level)
+		}
+		stored := []staterecord.Record{&staterecord.FeatureLevel{Name: wire.MoldauVersionFeature, Level: level}}
+		if CheckSupported(applyEntry(metadata.Empty(), stored)) == nil {
+			t.Errorf("a node starts at level %d", level)
+		}
+	}
+}

@@ -20,6 +20,9 @@ func commitMirrorSnapshot(im *metadata.Image, c *wire.MirrorChange) ([]statereco
 	if c.Snapshot == nil || c.Snapshot.Mirror != c.Mirror {
 		return nil, apiErrorf(errcode.InvalidRequest, "the request has no snapshot of the mirror %q", c.Mirror)
 	}
+	if c.Snapshot.TakenMs >= staterecord.SnapshotTimeEnd {
+		return nil, apiErrorf(errcode.InvalidRequest, "the time %d of the snapshot is out of range", c.Snapshot.TakenMs)
+	}
 	// The change has only the groups that differ from the previous snapshot, so that must be the last.
 	if c.Snapshot.Number != im.NextSnapshotNumber(c.Mirror) {
 		return nil, errSnapshotReplaced(c.Mirror)

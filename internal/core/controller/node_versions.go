@@ -35,15 +35,24 @@ func nodeWithout(im *metadata.Image, voters VoterVersions, feature string, level
 	return ""
 }
 
-// CheckSupported returns an error if the metadata was finalized by a later release. The node must then
-// stop, because it would ignore the rules of that level. A broker's registration is rejected too, but
-// a dedicated controller has none.
+// isUnreleased reports whether a level of moldau.version belongs to no release.
+func isUnreleased(level int16) bool {
+	return level > wire.MoldauVersionFirst && level < wire.MoldauVersionSecond
+}
+
+// CheckSupported returns an error if the metadata was finalized by a later release, or by a build that
+// was none. The node must then stop, because it would ignore the rules of that level. A broker's
+// registration is rejected too, but a dedicated controller has none.
 func CheckSupported(im *metadata.Image) error {
 	level := im.Feature(wire.MoldauVersionFeature)
+	if isUnreleased(level) {
+		return fmt.Errorf("unsupported format: the cluster is at level %d of %s, which no release supports; "+
+			"use the build that wrote it", level, wire.MoldauVersionFeature)
+	}
 	if level <= wire.MoldauVersionMax {
 		return nil
 	}
-	return fmt.Errorf("the cluster is at level %d of %s, but this release supports only up to level %d; "+
-		"start this node with a release that supports level %[1]d",
+	return fmt.Errorf("unsupported format: the cluster is at level %d of %s, but this release supports only up to "+
+		"level %d; use a release that supports level %[1]d",
 		level, wire.MoldauVersionFeature, wire.MoldauVersionMax)
 }

@@ -23,7 +23,7 @@ func TestControllerStopsAtALevelThatItLacks(t *testing.T) {
 			later := &staterecord.FeatureLevel{Name: wire.MoldauVersionFeature, Level: wire.MoldauVersionMax + 1}
 			return []staterecord.Record{later}
 		}, func(error) {})
-		const remedy = "start this node with a release that supports level"
+		const remedy = "use a release that supports level"
 		if err := c.awaitExit(1); !strings.Contains(fmt.Sprint(err), remedy) {
 			t.Fatalf("the node has exited with %v", err)
 		}

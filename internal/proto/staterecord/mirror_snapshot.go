@@ -11,7 +11,8 @@ import (
 // of the metadata log hold the offsets that differ from those of the previous snapshot.
 type MirrorSnapshot struct {
 	Mirror string `json:"mirror"`
-	// Number counts the snapshots of the mirror from 1, and identifies this one.
+	// Number counts the snapshots of the mirror from 1, and identifies this one. It is 0 in one
+	// that was stored as an UnnumberedSnapshot.
 	Number  int64 `json:"number"`
 	TakenMs int64 `json:"takenMs"` // in Unix milliseconds
 	// Provisional means that no failover may use this snapshot. Some topic had no earlier snapshot,

@@ -157,6 +157,9 @@ func Decode(value []byte) (Record, error) {
 		return nil, fmt.Errorf("%w: type %d version %d, the newest known is %d", ErrVersion, typ, version, kind.newest)
 	}
 	r := kind.newRecord()
+	if Type(typ) == MirrorSnapshotType && version == 0 && isUnnumberedSnapshot(c) {
+		r = new(UnnumberedSnapshot)
+	}
 	c.version = int16(version)
 	r.fields(&c)
 	if c.failed {

@@ -203,7 +203,11 @@ const (
 	// MoldauVersionMax is the highest level that this release supports. A release increments it if it
 	// adds a level to any feature, or writes something that the previous release cannot read. It
 	// may write that only once Image.Feature returns the new level.
-	MoldauVersionMax = 1
+	MoldauVersionMax = 8
+	// MoldauVersionFirst is the level of the first releases, and MoldauVersionSecond the next one. The
+	// levels between them belong to builds that were never released, and whose data no release reads.
+	MoldauVersionFirst  = 1
+	MoldauVersionSecond = 8
 )
 
 // helloBytesMax limits the size of a HelloMessage.

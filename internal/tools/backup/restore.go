@@ -116,11 +116,11 @@ func (m *Manifest) newRestorer(ctx context.Context, o RestoreOptions) (*restorer
 	if err := logdir.CheckCanPopulate(o.Env.FS, o.To); err != nil {
 		return nil, err
 	}
-	recs, err := m.readMetadata(ctx, o.Repo)
+	original, err := m.readMetadata(ctx, o.Repo)
 	if err != nil {
 		return nil, err
 	}
-	original, _ /* delta */ := metadata.Empty().Apply(0 /* offset */, 0 /* epoch */, recs)
+	recs := slices.Collect(original.Records()) // in today's format, which that of the backup may precede
 	nodePart := *m
 	if o.Copy {
 		nodePart.ClusterID = ident.NewUUID(o.Env.Rand).String()
@@ -263,20 +263,20 @@ func (r *restorer) restoreAll(ctx context.Context) error {
 	})
 }
 
-// readMetadata returns the backup's metadata records.
-func (m *Manifest) readMetadata(ctx context.Context, repo Repository) (recs []staterecord.Record, err error) {
+// readMetadata returns the backup's metadata.
+func (m *Manifest) readMetadata(ctx context.Context, repo Repository) (im *metadata.Image, err error) {
 	var data []byte
 	err = m.Metadata.read(ctx, repo, m.ID, func(p []byte) error {
 		data = append(data, p...)
 		return nil
 	})
 	if err == nil {
-		recs, err = cluster.DecodeRecords(data)
+		im, err = cluster.DecodeImage(data, 0 /* offset */)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", repo.Path(path.Join(m.ID, m.Metadata.Name)), err)
 	}
-	return recs, nil
+	return im, nil
 }
 
 // restorePartition copies one log into place and recovers it.

@@ -223,11 +223,10 @@ func (c *runningCluster) fetchMetadata(ctx context.Context, end moldau.Offset) (
 	if err != nil {
 		return nil, err
 	}
-	recs, err := cluster.DecodeRecords(resp.Data)
+	im, err := cluster.DecodeImage(resp.Data, resp.MetadataEnd-1)
 	if err != nil {
 		return nil, fmt.Errorf("decode the cluster's metadata: %w; use the same release as the brokers", err)
 	}
-	im, _ /* delta */ := metadata.Empty().Apply(resp.MetadataEnd-1, 0 /* epoch */, recs)
 	return im, nil
 }
 

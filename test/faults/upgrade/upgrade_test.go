@@ -62,7 +62,7 @@ func expectRefusal(t *testing.T, binary string, n *subject.Node) {
 	defer cancel()
 	out, err := exec.CommandContext(ctx, binary, "serve", "--set", "log.dirs="+n.Dir,
 		"--set", "listeners=PLAINTEXT://"+n.Address, "--set", "moldau.http.listener=").CombinedOutput()
-	if err == nil || !strings.Contains(string(out), "start this node with a release that supports level") {
+	if err == nil || !strings.Contains(string(out), "use a release that supports level") {
 		t.Errorf("the previous build has exited with %v:\n%s", err, out)
 	}
 	if after := checksums(t, n.Dir); !maps.Equal(after, before) {

@@ -50,6 +50,9 @@ func (c *LocalCopy) End() formation.LogEnd {
 // ReadMetadata reads the metadata log in dir. The node must be stopped. ReadMetadata modifies nothing,
 // and does without quorum-state if that is unreadable.
 func ReadMetadata(fsys env.FS, dir string) (*LocalCopy, error) {
+	if err := CheckStoredLevel(fsys, dir); err != nil {
+		return nil, err
+	}
 	path := filepath.Join(dir, MetadataDir)
 	r := logReader{image: metadata.Empty()}
 	state, err := quorum.ViewState(fsys, filepath.Join(path, quorum.StateFile))

@@ -3,6 +3,8 @@ package cluster
 import (
 	"iter"
 
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/control/quorum"
 	"github.com/moldau/moldau/internal/proto/staterecord"
@@ -54,6 +56,16 @@ func loadImage(s quorum.Snapshot) (*metadata.Image, error) {
 	}
 	im, _ = im.Apply(s.End-1, s.Epoch, batch)
 	return im, nil
+}
+
+// DecodeImage builds the image, at the given offset, whose records EncodeRecords has serialized. It
+// refuses a level of moldau.version that this release lacks.
+func DecodeImage(data []byte, offset moldau.Offset) (*metadata.Image, error) {
+	levels, _ /* delta */ := metadata.Empty().Apply(offset, 0 /* epoch */, leadingLevels(data))
+	if err := controller.CheckSupported(levels); err != nil {
+		return nil, err
+	}
+	return loadImage(quorum.Snapshot{End: offset + 1, Records: quorum.Records(data)})
 }
 
 // DecodeRecords parses the output of EncodeRecords.
