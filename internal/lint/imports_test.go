@@ -241,6 +241,11 @@ var importRules = []importRule{
 		reason: "the tests of every layer import these packages",
 	},
 	{
+		layer:     "internal/testkit/golden",
+		mayImport: "internal/kit/env",
+		reason:    "the tests of every layer import it, and some pin the files of an env.FS",
+	},
+	{
 		layer:     "internal/testkit/machine",
 		mayImport: "internal/kit/env",
 		reason:    "the tests of package broker import it, so it must not import that package",

@@ -1,0 +1,14 @@
+package sink
+
+import (
+	"testing"
+
+	"github.com/moldau/moldau/internal/testkit/golden"
+)
+
+func TestEncodings(t *testing.T) {
+	t.Parallel()
+	golden.Check(t, golden.Encodings{
+		positionKey: []byte(golden.Sample[position]().properties()[positionKey]),
+	})
+}

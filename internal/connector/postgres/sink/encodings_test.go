@@ -1,0 +1,16 @@
+package sink
+
+import (
+	"testing"
+
+	"github.com/moldau/moldau/internal/testkit/golden"
+)
+
+func TestEncodings(t *testing.T) {
+	t.Parallel()
+	golden.Check(t, golden.Encodings{
+		offsetsTable:     []byte(offsetsColumns),
+		deadLettersTable: []byte(deadLettersColumns),
+		"witness":        golden.JSON[witness](),
+	})
+}

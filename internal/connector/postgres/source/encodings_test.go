@@ -1,0 +1,19 @@
+package source
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/moldau/moldau/internal/connector/postgres"
+	"github.com/moldau/moldau/internal/testkit/golden"
+)
+
+func TestEncodings(t *testing.T) {
+	t.Parallel()
+	golden.Check(t, golden.Encodings{
+		positionKey:             golden.JSON[position](),
+		postgres.TableKeyPrefix: golden.JSON[table](),
+		resyncKeyPrefix:         golden.JSON[ResyncOptions](),
+		"version and phases":    fmt.Append(nil, stateVersion, []phase{phaseCopying, phaseStreaming, phaseResyncing}),
+	})
+}

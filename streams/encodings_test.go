@@ -1,0 +1,67 @@
+package streams
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/testkit/golden"
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// TestEncodings pins all that an application with each kind of state leaves behind: the records of its internal
+// topics, the rows of its engine, and the metadata of its offsets.
+func TestEncodings(t *testing.T) {
+	t.Parallel()
+	s := newTestApp(t, buildEveryKindOfState(), 1, "in", "left", "right")
+	for _, input := range [][2]string{{"right", "a=r@1"}, {"left", "k=a@2"}, {"in", "k=a@3"}, {"left", "k=b@4"}} {
+		s.sendAll(input[0], input[1])
+		s.processAll()
+	}
+
+	all := golden.Encodings{}
+	topics, err := s.cluster.Topics(t.Context())
+	s.must(err)
+	for _, topic := range topics {
+		records, _, err := s.cluster.Committed(moldau.TopicPartition{Topic: topic}, 0)
+		s.must(err)
+		for _, r := range records {
+			all["topic "+topic] = fmt.Appendf(all["topic "+topic], "%x=%x@%d%x;", r.Key, r.Value, r.Timestamp, r.Headers)
+		}
+	}
+	offsets, err := s.cluster.AllOffsets(t.Context(), application)
+	s.must(err)
+	for _, o := range offsets {
+		all["offset of "+o.Topic] = []byte(o.Metadata)
+	}
+	rows := s.config.Engine.Scan(nil, []byte{0xff}, false /* backward */)
+	for rows.Next() {
+		all[fmt.Sprintf("row %x", rows.Key())] = slices.Clone(rows.Value())
+	}
+	s.must(rows.Close())
+	golden.Check(t, all)
+}
+
+// buildEveryKindOfState must stay as it is. Give a new kind of state a topology of its own.
+func buildEveryKindOfState() *Builder {
+	b := NewBuilder().UseJSON()
+	value := func(_, v string) string { return v }
+	in := stringSource(b, "in")
+	grouped := GroupBy(in, value)
+	grouped.Count(Materialized("counts")).Suppress(time.Hour)
+	CountWindows(grouped, Tumbling(time.Hour), Materialized("windows"))
+	CountWindows(grouped, Sliding(time.Hour), Materialized("sliding"))
+	CountSessions(grouped, Session(time.Hour), Materialized("sessions"))
+	CountDistinct(grouped, value, Materialized("distinct"))
+	CountDistinctWindows(grouped, Tumbling(time.Hour), value, Materialized("distinct-windows"))
+	Deduplicate(in, value, time.Hour)
+
+	left := TableSource(b, "left", serde.String, serde.String)
+	right := TableSource(b, "right", serde.String, serde.String)
+	JoinForeignKey(left, right, func(_, v string) (string, bool) { return v, true }, value, Materialized("joined"))
+	TopN(left, 2, func(_, v string) (string, int) { return "all", int(v[0]) }, Materialized("top"))
+	LeftJoin(in, right.ToStream(), Within(time.Hour), func(v string, _ Opt[string]) string { return v })
+	return b
+}
