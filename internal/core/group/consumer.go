@@ -16,9 +16,8 @@ import (
 // leaves (KAFKA-20254).
 type consumerGroup struct {
 	heartbeatState[*consumer]
-	regexes         map[string]*staterecord.RegularExpression // the topics that each expression matches
-	owners          map[ident.TopicID]map[int32]string        // member ID by partition, until it has revoked it
-	hasLegacyTopics bool                                      // a pre-4.1 SubscribedTopics record needs a tombstone
+	regexes map[string]*staterecord.RegularExpression // the topics that each expression matches
+	owners  map[ident.TopicID]map[int32]string        // member ID by partition, until it has revoked it
 }
 
 // consumer is a member of a consumer group. It is immutable: replaying a record replaces it with a
@@ -57,7 +56,7 @@ func (c *consumerGroup) snapshot() membership { return c.clone() }
 
 // exists reports whether any record of the group is live.
 func (c *consumerGroup) exists() bool {
-	return c.hasRecords() || c.hasLegacyTopics || len(c.regexes) > 0
+	return c.hasRecords() || len(c.regexes) > 0
 }
 
 func (c *consumerGroup) groupType() groupType { return groupTypeConsumer }
@@ -145,9 +144,6 @@ func (c *consumerGroup) replay(r *ConsumerGroupRecord) {
 		c.persisted = true
 		c.epoch = v.Epoch
 		c.topicsHash = v.TopicsHash
-	case *staterecord.SubscribedTopics:
-		// The content of the record is not used.
-		c.hasLegacyTopics = true
 	case *staterecord.TargetEpoch:
 		c.target = *v
 	case *staterecord.RegularExpression:
@@ -175,8 +171,6 @@ func (c *consumerGroup) replayTombstone(r *ConsumerGroupRecord) {
 		c.persisted = false
 		c.epoch = initialGroupEpoch
 		c.topicsHash = 0
-	case staterecord.SubscribedTopicsKind:
-		c.hasLegacyTopics = false
 	case staterecord.TargetEpochKind:
 		c.target = staterecord.TargetEpoch{}
 	case staterecord.RegularExpressionKind:

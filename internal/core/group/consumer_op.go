@@ -60,10 +60,6 @@ func (op *consumerOp) maybeBumpEpoch(changed bool) {
 		Epoch:      op.working.epoch + 1,
 		TopicsHash: hash,
 	})
-	// Before 4.1, Kafka stored the subscribed topics in a record, which the hash replaces.
-	if op.working.hasLegacyTopics {
-		op.write(staterecord.SubscribedTopicsKind, "" /* name */, nil /* tombstone */)
-	}
 }
 
 // removeMembers removes members that left or timed out. If only classic members remain, the group
@@ -111,9 +107,6 @@ func (op *consumerOp) maybeDeleteRegex(expression string) {
 func (op *consumerOp) deleteGroup() {
 	for _, m := range op.working.sortedMembers() {
 		op.removeMember(m)
-	}
-	if op.working.hasLegacyTopics {
-		op.write(staterecord.SubscribedTopicsKind, "" /* name */, nil /* tombstone */)
 	}
 	op.write(staterecord.TargetEpochKind, "" /* name */, nil /* tombstone */)
 	op.write(staterecord.ConsumerGroupKind, "" /* name */, nil /* tombstone */)

@@ -275,8 +275,8 @@ func formatClassicAssignment(bytes []byte) string {
 
 // formatConsumerGroup formats all persistent state of a consumer group.
 func (h *harness) formatConsumerGroup(c *consumerGroup) string {
-	out := fmt.Sprintf("epoch %d hash %d target %+v outdated %t stored %t\n",
-		c.epoch, c.topicsHash, c.target, c.hasLegacyTopics, c.persisted)
+	out := fmt.Sprintf("epoch %d hash %d target %+v stored %t\n",
+		c.epoch, c.topicsHash, c.target, c.persisted)
 	for _, m := range c.sortedMembers() {
 		out += fmt.Sprintf("%s %x target %v assigned %v revoking %v epoch %d previous %d state %d\n", m.id,
 			staterecord.AppendGroupValue(nil, m.ConsumerMember), m.target, m.assigned, m.revoking, m.epoch,

@@ -16,7 +16,7 @@ type GroupKind int16
 // The record types of consumer groups (KIP-848). Classic groups and offsets use other types.
 const (
 	ConsumerGroupKind     GroupKind = 3  // the group's epoch
-	SubscribedTopicsKind  GroupKind = 4  // written before Kafka 4.1; now only tombstoned
+	SubscribedTopicsKind  GroupKind = 4  // only in the logs of Kafka before 4.1, which tools may read
 	ConsumerMemberKind    GroupKind = 5  // a member's metadata and subscription
 	TargetEpochKind       GroupKind = 6  // the epoch of the target assignment
 	TargetAssignmentKind  GroupKind = 7  // a member's target assignment
