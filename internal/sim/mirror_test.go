@@ -210,6 +210,7 @@ func (l copiedLog) OpenProducers() []mirror.Producer { return l.replica.OpenProd
 // copyPartitions makes one fetch for some of the broker's partitions, so that they lag by different amounts.
 func (m *mirrorSimulation) copyPartitions(b *broker) {
 	for _, r := range b.replicas {
+		_ = r.FollowSnapshotStart() // fails on a follower
 		r.failOn(r.AbortCopiedTransactions(), "abort the transactions of")
 		m.checkStable(r)
 		from := leaderOf(m.source, r.Name.Partition)

@@ -19,12 +19,13 @@ import (
 // clusters.
 func (b *Broker) newMirrorFetchers() *mirrorfetcher.Manager {
 	o := mirrorfetcher.Options{
-		Env:          b.env,
-		Logger:       b.logger,
-		Partitions:   b.partitions,
-		Open:         b.openMirrorSource,
-		GrowthBudget: b.fetchGrowth,
-		Change:       b.changeMirror,
+		Env:              b.env,
+		Logger:           b.logger,
+		Partitions:       b.partitions,
+		Open:             b.openMirrorSource,
+		GrowthBudget:     b.fetchGrowth,
+		Change:           b.changeMirror,
+		CheckpointStarts: func() { b.logs.CheckpointLogStarts() },
 	}
 	if b.tier != nil {
 		// A tiered topic's log start offset is in the metadata. A fetcher must not wait for the store.

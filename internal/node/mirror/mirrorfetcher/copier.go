@@ -164,12 +164,6 @@ func (c *copier) prepare(r route, producerMask int64, now time.Time) error {
 	return nil
 }
 
-// followStart advances the log start offset towards that of the source. LimitMirroredStart holds it
-// back for records that groups may need after a failover.
-func (c *copier) followStart(source moldau.Offset) error {
-	return c.part.FollowSourceStart(c.localEpoch, c.part.LimitMirroredStart(source))
-}
-
 // succeed notes that a claimed copier has handled a response.
 func (c *copier) succeed(sourceEnd moldau.Offset, now time.Time) {
 	c.failures = 0

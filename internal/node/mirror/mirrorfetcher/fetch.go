@@ -409,7 +409,7 @@ func (f *fetcher) handleRecords(
 		if err := c.part.CheckMirrorAppend(c.localEpoch); err != nil {
 			// Nothing else frees space on a full disk. A log start offset that must be committed
 			// first takes precedence over err, which the next round meets again.
-			startErr := c.followStart(a.LogStart)
+			startErr := f.followStart(c, a.LogStart)
 			return cmp.Or(startErr, err)
 		}
 		if err := f.append(ctx, c, a); err != nil {
@@ -418,7 +418,7 @@ func (f *fetcher) handleRecords(
 		c.servedAt = now
 	}
 	c.succeed(r.HighWatermark, now)
-	return c.followStart(a.LogStart)
+	return f.followStart(c, a.LogStart)
 }
 
 func (f *fetcher) append(ctx context.Context, c *copier, a mirror.Append) error {

@@ -42,13 +42,16 @@ type Options struct {
 	Change func(context.Context, *wire.MirrorChange) error
 	// CommitStarts commits the log start offsets of tiered partitions. It is nil without tiered storage.
 	CommitStarts func([]metadata.RemoteLogChange) []errcode.Code
+	// CheckpointStarts makes the log start offsets of the other partitions durable. It logs a failure.
+	CheckpointStarts func()
 }
 
 // Manager copies the mirrored partitions that this broker leads. It is safe for concurrent use.
 type Manager struct {
 	Options
-	wake    env.Signal
-	sources map[string]*source // by mirror; only Run uses it
+	wake       env.Signal
+	startMoved env.Signal         // a log start offset awaits its checkpoint
+	sources    map[string]*source // by mirror; only Run uses it
 
 	mu struct {
 		sync.Mutex
@@ -62,7 +65,7 @@ type Manager struct {
 
 // New returns a Manager, which does nothing until Run.
 func New(o Options) *Manager {
-	m := &Manager{Options: o, wake: env.NewSignal(), sources: map[string]*source{}}
+	m := &Manager{Options: o, wake: env.NewSignal(), startMoved: env.NewSignal(), sources: map[string]*source{}}
 	m.mu.image = metadata.Empty()
 	return m
 }
@@ -92,6 +95,9 @@ func (m *Manager) Run(ctx context.Context) {
 			s.tasks.Stop()
 		}
 	}()
+	var checkpoints sync.WaitGroup
+	defer checkpoints.Wait()
+	m.Env.Spawn(&checkpoints, "checkpoint mirrored log starts", func() { m.checkpointStarts(ctx) })
 	timer := m.Env.Clock.NewTimer(reconcileInterval)
 	defer timer.Stop()
 	for {
@@ -102,6 +108,7 @@ func (m *Manager) Run(ctx context.Context) {
 			return
 		}
 		im, copiers := m.updateCopiers()
+		m.followSnapshotStarts(copiers)
 		isFailingOver := m.abortTransactions(copiers)
 		m.updateSources(ctx, im, copiers)
 		switch {

@@ -120,13 +120,25 @@ func (p *Partition) appendRunsLocked(runs [][]byte) (notifications, error) {
 // FollowSourceStart is DeleteRecords for the mirror. It advances the log start offset to that of the
 // source, but not beyond the high watermark.
 func (p *Partition) FollowSourceStart(epoch ident.LeaderEpoch, start moldau.Offset) error {
+	return p.advanceMirroredStart(start, func() bool { return p.copiesLocked(epoch) })
+}
+
+// FollowSnapshotStart is like FollowSourceStart for the start that the mirror's snapshot has, if any. It
+// also works during a failover.
+func (p *Partition) FollowSnapshotStart() error {
+	s, _ := p.snapshot()
+	return p.advanceMirroredStart(s.Start, func() bool { return p.settings.Load().Mirror.ReadOnly() })
+}
+
+// advanceMirroredStart calls isAllowed with the mutex held.
+func (p *Partition) advanceMirroredStart(start moldau.Offset, isAllowed func() bool) error {
 	if min(start, p.HighWatermark()) <= p.LogStart() {
 		return nil
 	}
 	p.mu.Lock()
 	var toNotify notifications
 	err := ErrNotLeader
-	if p.copiesLocked(epoch) {
+	if isAllowed() {
 		_, err = p.deleteLocked(min(start, p.HighWatermark()))
 	}
 	if err == nil {
@@ -174,11 +186,14 @@ func openProducers(log *commitlog.Log) (open []mirror.Producer) {
 	return open
 }
 
-// IsSettled reports whether this replica serves as the leader, all its records are committed, and no
-// transaction is open.
+// IsSettled reports whether this replica serves as the leader, all its records are committed, no
+// transaction is open, and it has followed the start of the snapshot.
 func (p *Partition) IsSettled() (settled bool) {
 	_ = p.WithLog(func(log *commitlog.Log) error { // an offline partition is not settled
-		settled = p.Serving() && p.HighWatermark() == log.End() && len(log.OpenTransactions()) == 0
+		s, _ := p.snapshot()
+		// The controller may refuse the start of a tiered log, which must not hold up a failover.
+		isTrimmed := p.LogStart() >= min(s.Start, log.End()) || p.Settings().Tier.Enabled
+		settled = p.Serving() && p.HighWatermark() == log.End() && len(log.OpenTransactions()) == 0 && isTrimmed
 		return nil
 	})
 	return settled
