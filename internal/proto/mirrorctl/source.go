@@ -24,6 +24,13 @@ type Snapshot struct {
 	Compressed []byte `json:"-"` // a failover.Snapshot, from Compress
 }
 
+// MarshalJSON implements json.Marshaler. The releases of format version 1 expect the snapshot in the JSON,
+// and would take an empty object for a snapshot without topics and groups. They fail on this one, and
+// quote the topic ID in their status.
+func (*Snapshot) MarshalJSON() ([]byte, error) {
+	return []byte(`{"topics":{"":{"topicId":"the source has a later release; upgrade this cluster"}}}`), nil
+}
+
 // Payload returns the bytes that travel outside the JSON.
 func (s *Snapshot) Payload() *[]byte { return &s.Compressed }
 

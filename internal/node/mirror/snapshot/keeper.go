@@ -115,7 +115,7 @@ func (k *Keeper) Run(ctx context.Context) {
 		k.problem.Store(&err)
 		wait := backoff
 		switch last := k.opt.Image().MirrorSnapshot(k.opt.Mirror); {
-		case errors.Is(err, ErrUnsupported), errors.Is(err, ErrNotAuthorized):
+		case errors.Is(err, ErrUnsupported), errors.Is(err, ErrNotAuthorized), errors.Is(err, ErrOlderSource):
 			wait = refusedInterval
 		case errors.Is(err, failover.ErrTooManyOffsets): // each attempt pauses the source's transactions
 			wait = refusedInterval
@@ -202,6 +202,9 @@ func (k *Keeper) requestSnapshot(
 	}
 	if err != nil {
 		return nil, sourceError(err)
+	}
+	if len(resp.Compressed) == 0 {
+		return nil, ErrOlderSource
 	}
 	var taken failover.Snapshot
 	if err := mirrorctl.Decompress(resp.Compressed, &taken); err != nil {

@@ -18,6 +18,7 @@ import (
 var (
 	ErrUnsupported   = errors.New("the source is not a Moldau cluster that takes snapshots")
 	ErrNotAuthorized = errors.New("the mirror's user needs CLUSTER_ACTION on the source cluster")
+	ErrOlderSource   = errors.New("the source has an earlier release, whose snapshots are unsupported; upgrade it")
 )
 
 type op string
@@ -38,9 +39,20 @@ type request struct {
 }
 
 type response struct {
-	Error  string          `json:"error,omitempty"`
-	Report failover.Report `json:"report,omitzero"`
+	Error  string `json:"error,omitempty"`
+	Report report `json:"report,omitzero"`
 }
+
+// report is a broker's response to opResume.
+type report struct {
+	failover.Report
+	// Format has the key under which the releases of format version 1 list the offsets of groups.
+	// Neither they nor this release can then decode the other's report, and so take it for one
+	// without groups.
+	Format string `json:"offsets"`
+}
+
+const reportFormat = "in groups"
 
 // ReadCopies returns, by name, those topics of a mirror's source that match the patterns, and that the
 // source itself copies or has copied from another cluster. broker is any one broker of the source.

@@ -91,7 +91,8 @@ func (s *Server) serve(ctx context.Context, req request) (resp response, err err
 	case opReadEnds:
 		err = s.readEnds(req.Pause)
 	case opResume:
-		resp.Report, err = s.endPause(req.Pause)
+		resp.Report.Format = reportFormat
+		resp.Report.Report, err = s.endPause(req.Pause)
 	default:
 		err = fmt.Errorf("unknown snapshot operation %.100q", req.Op)
 	}
@@ -179,7 +180,7 @@ func (s *Server) callAll(ctx context.Context, brokers []ident.BrokerID, req requ
 	for i, id := range brokers {
 		s.opt.Env.Spawn(&calls, "snapshot request", func() {
 			resp, err := s.callBroker(ctx, id, req)
-			reports[i] = resp.Report
+			reports[i] = resp.Report.Report
 			errs[i] = err
 		})
 	}
@@ -192,6 +193,9 @@ func (s *Server) callAll(ctx context.Context, brokers []ident.BrokerID, req requ
 	return reports, nil
 }
 
+var errOtherRelease = errors.New("it has another release, whose reports are unsupported; " +
+	"upgrade all brokers of the source")
+
 func (s *Server) callBroker(ctx context.Context, id ident.BrokerID, req request) (response, error) {
 	if id == s.opt.Self {
 		return s.serve(ctx, req)
@@ -202,11 +206,13 @@ func (s *Server) callBroker(ctx context.Context, id ident.BrokerID, req request)
 	if err != nil {
 		return resp, err
 	}
-	err = json.Unmarshal(answer.(*wire.PrivateResponse).Body, &resp)
-	if resp.Error != "" {
-		err = errors.New(resp.Error)
+	if err := json.Unmarshal(answer.(*wire.PrivateResponse).Body, &resp); err != nil {
+		return resp, errOtherRelease
 	}
-	return resp, err
+	if resp.Error != "" {
+		return resp, errors.New(resp.Error)
+	}
+	return resp, nil
 }
 
 // Describe returns the current leader epoch of each partition of the selected topics.
