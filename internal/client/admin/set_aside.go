@@ -88,10 +88,15 @@ func (cl *Client) askEachBroker(ctx context.Context, ask func(id int32) error) (
 }
 
 // RestoreTopic brings back a deleted topic. It repeats the request if its outcome is unknown.
+// A dry run fails with adminop.ErrUnsupported on a broker of an earlier release.
 func (cl *Client) RestoreTopic(ctx context.Context, req wire.RestoreTopicRequest) error {
+	op := adminop.RestoreTopic
+	if req.DryRun {
+		op = adminop.CheckRestoreTopic
+	}
 	defer cl.AwaitPropagation(ctx)
 	return RetryUnlessPermanent(ctx, func() error {
-		_, err := CallController(ctx, cl, adminop.RestoreTopic, req, req.Topic)
+		_, err := CallController(ctx, cl, op, req, req.Topic)
 		return err
 	})
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/adminop"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -32,6 +33,8 @@ type Restored struct {
 	// Aborted has the records of the transactions that were open at the deletion, and that the restore has
 	// aborted. It is sorted by producer and partition.
 	Aborted []AbortedRecords `json:"abortedTransactions"`
+	// IsUnchecked is set in a dry run that the controller, being of an earlier release, has not checked.
+	IsUnchecked bool `json:"unchecked,omitempty"`
 }
 
 // AbortedRecords are the records of one transaction in one partition.
@@ -117,10 +120,11 @@ func (r *restorer) restore(ctx context.Context, topic string) (*Restored, error)
 	if errors.Is(err, kerr.TopicAlreadyExists) {
 		return nil, nameTakenError(d)
 	}
-	if err != nil {
+	isUnchecked := r.DryRun && errors.Is(err, adminop.ErrUnsupported)
+	if err != nil && !isUnchecked {
 		return nil, err
 	}
-	result := &Restored{Deletion: d, Aborted: []AbortedRecords{}}
+	result := &Restored{Deletion: d, Aborted: []AbortedRecords{}, IsUnchecked: isUnchecked}
 	if r.DryRun {
 		result.Replaced = r.previewDeletion(topic)
 		return result, nil

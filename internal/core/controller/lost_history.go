@@ -40,7 +40,7 @@ func (h LostHistory) Request(broker ident.BrokerID, epoch ident.BrokerEpoch) *wi
 // The code is REQUEST_TIMED_OUT if more records are needed than fit into one entry.
 func skipLostHistory(im *metadata.Image, sender *metadata.Broker, encoded []byte) (errcode.Code, []staterecord.Record) {
 	var h LostHistory
-	if json.Unmarshal(encoded, &h) != nil {
+	if wire.UnmarshalStrict(encoded, &h) != nil {
 		return errcode.InvalidRequest, nil
 	}
 	var recs []staterecord.Record

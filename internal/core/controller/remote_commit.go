@@ -195,7 +195,7 @@ func serveRemoteCommit(
 	im *metadata.Image, sender ident.BrokerID, encoded []byte,
 ) ([]byte, errcode.Code, []staterecord.Record) {
 	var commit staterecord.RemoteCommit
-	if json.Unmarshal(encoded, &commit) != nil {
+	if wire.UnmarshalStrict(encoded, &commit) != nil {
 		return nil, errcode.InvalidRequest, nil
 	}
 	results, recs := CommitRemoteLogs(im, sender, &commit)

@@ -48,7 +48,7 @@ func (d UserDeclaration) IsMissingFrom(im *metadata.Image) bool {
 // declareUsers returns the records that store an encoded UserDeclaration, unless im has it.
 func declareUsers(im *metadata.Image, encoded []byte) (errcode.Code, []staterecord.Record) {
 	var d UserDeclaration
-	if json.Unmarshal(encoded, &d) != nil {
+	if wire.UnmarshalStrict(encoded, &d) != nil {
 		return errcode.InvalidRequest, nil
 	}
 	if !d.IsMissingFrom(im) {

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"errors"
 	"fmt"
 	"sync/atomic"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/moldau/moldau/internal/node/listener/server"
 	"github.com/moldau/moldau/internal/proto/adminop"
 	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // operation is a row of the table operations. Q and R are as in adminop.Op.
@@ -77,6 +79,9 @@ func (o operation[Q, R]) serve(h *Handlers, c *server.Call, encoded []byte) serv
 		}
 	}
 	request, err := o.op.ParseRequest(encoded)
+	if errors.Is(err, wire.ErrUnknownField) {
+		return refuse(errcode.InvalidRequest, fmt.Sprintf("%s: %v", o.op.Name, err))
+	}
 	if err != nil {
 		return refuse(errcode.InvalidRequest, fmt.Sprintf("malformed %s request: %.200v", o.op.Name, err))
 	}

@@ -86,13 +86,16 @@ var operations = []anyOperation{
 		handle: (*Handlers).listDeleted,
 	},
 	operation[wire.RestoreTopicRequest, adminop.None]{
-		op: adminop.RestoreTopic,
-		needs: permissions{
-			cluster:   allOf(access.Alter),
-			inHandler: "CREATE, READ, WRITE and ALTER_CONFIGS on the topic, and DELETE to replace a newer one",
-		},
+		op:          adminop.RestoreTopic,
+		needs:       restorePermissions,
 		anyListener: true,
 		start:       (*Handlers).restoreTopic,
+	},
+	operation[wire.RestoreTopicRequest, adminop.None]{
+		op:          adminop.CheckRestoreTopic,
+		needs:       restorePermissions,
+		anyListener: true,
+		start:       (*Handlers).checkRestoreTopic,
 	},
 	operation[wire.SetAsideRequest, wire.SetAsideResponse]{
 		op:     adminop.ReadSetAside,
@@ -182,4 +185,9 @@ var operations = []anyOperation{
 		needs:  permissions{inHandler: "CLUSTER_ACTION on the cluster, or DESCRIBE on it and on each topic shown"},
 		handle: (*Handlers).exportSchemas,
 	},
+}
+
+var restorePermissions = permissions{
+	cluster:   allOf(access.Alter),
+	inHandler: "CREATE, READ, WRITE and ALTER_CONFIGS on the topic, and DELETE to replace a newer one",
 }

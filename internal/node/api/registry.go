@@ -14,13 +14,14 @@ import (
 	"github.com/moldau/moldau/internal/node/replication/partition"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // accessRegistry serves the private request with which another node has the active controller change
 // the schema registry, or asks how far the metadata is committed.
 func accessRegistry(h *Handlers, c *server.Call) server.Pending {
 	var req cluster.RegistryRequest
-	if err := json.Unmarshal(c.Body, &req); err != nil {
+	if err := wire.UnmarshalStrict(c.Body, &req); err != nil {
 		return server.CloseConnection(err)
 	}
 	var resp cluster.RegistryResponse

@@ -130,6 +130,11 @@ func (h *Handlers) restoreTopic(c *server.Call, req wire.RestoreTopicRequest) se
 	})
 }
 
+func (h *Handlers) checkRestoreTopic(c *server.Call, req wire.RestoreTopicRequest) server.Pending {
+	req.DryRun = true
+	return h.restoreTopic(c, req)
+}
+
 // purgeDeleted lets the brokers delete now the topics and objects that are kept under a name.
 func (h *Handlers) purgeDeleted(c *server.Call, topic string) server.Pending {
 	if !h.authorizeTopic(c, access.Delete, topic) {

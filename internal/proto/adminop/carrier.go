@@ -26,6 +26,9 @@ type Spec struct {
 	Name string // on the wire, in the audit log and in metrics
 	// IsBulk raises the size limit of a request that grows with the cluster.
 	IsBulk bool
+	// IsRead means that the operation changes nothing, so that a broker may ignore the fields of a later
+	// release. It refuses any other operation that sets one.
+	IsRead bool
 	// OnController means that any node forwards the request to the active controller.
 	OnController bool
 }
@@ -133,7 +136,10 @@ func (s Spec) decodeRequest(encoded []byte, request any) error {
 	if limit := s.RequestBytesMax(); len(encoded) > limit {
 		return fmt.Errorf("it exceeds %d bytes", limit)
 	}
-	return json.Unmarshal(encoded, request)
+	if s.IsRead {
+		return json.Unmarshal(encoded, request)
+	}
+	return wire.UnmarshalStrict(encoded, request)
 }
 
 // Response returns the carrier of err, or of result if err is nil.

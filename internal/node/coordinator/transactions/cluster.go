@@ -161,7 +161,7 @@ func (t queryType[T, R]) run(c *Cluster, q query[T]) map[int32]R {
 // blocks for at most a few seconds.
 func (t queryType[T, R]) serve(c *Cluster, body []byte) (respond func() []byte, err error) {
 	var q query[T]
-	if err := json.Unmarshal(body, &q); err != nil {
+	if err := wire.UnmarshalStrict(body, &q); err != nil {
 		return nil, fmt.Errorf("malformed %s request: %w", t.key, err)
 	}
 	return func() []byte {
