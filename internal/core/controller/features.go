@@ -57,12 +57,15 @@ func ConstantFeatures() []string { return []string{elrVersionFeature, kraftVersi
 // Bootstrap returns the first records of a new cluster, which has every feature at its highest
 // level. Unlike in Kafka, there is no cluster-level min.insync.replicas record: each broker
 // registers its static value.
-func Bootstrap() []staterecord.Record {
+func Bootstrap() []staterecord.Record { return BootstrapAt(wire.MoldauVersionMax) }
+
+// BootstrapAt is like Bootstrap for founders that support moldau.version only up to level.
+func BootstrapAt(level int16) []staterecord.Record {
 	return []staterecord.Record{
 		&staterecord.FeatureLevel{Name: MetadataVersionFeature, Level: MetadataVersion},
 		&staterecord.FeatureLevel{Name: groupVersionFeature, Level: groupVersion},
 		&staterecord.FeatureLevel{Name: transactionVersionFeature, Level: transactionVersion},
-		&staterecord.FeatureLevel{Name: wire.MoldauVersionFeature, Level: wire.MoldauVersionMax},
+		&staterecord.FeatureLevel{Name: wire.MoldauVersionFeature, Level: level},
 		&staterecord.FeatureLevel{Name: metadata.ShareVersionFeature, Level: shareVersion},
 		&staterecord.FeatureLevel{Name: metadata.StreamsVersionFeature, Level: streamsVersion},
 	}

@@ -58,6 +58,9 @@ type Report struct {
 	// Listeners names the advertised broker listeners, starting with the inter-broker listener. It is
 	// empty on a dedicated controller.
 	Listeners []string `json:"listeners,omitempty"`
+	// Level is the highest level of moldau.version that this node and those that it has probed support.
+	// The first releases omit it.
+	Level int16 `json:"level,omitempty"`
 
 	// Controllers is set by an empty node that has heard from all its seeds. It lists their node
 	// IDs in ascending order.
@@ -98,6 +101,16 @@ func (r *Report) Identity() wire.Identity {
 	}
 	id.Joining = r.State == Empty || r.State == Lost
 	return id
+}
+
+// CommonLevel returns the highest level of moldau.version, up to level, that all nodes in results support.
+func CommonLevel(level int16, results []Result) int16 {
+	for _, r := range results {
+		if r.Report != nil {
+			level = min(level, max(r.Report.Level, wire.MoldauVersionFirst))
+		}
+	}
+	return level
 }
 
 // IsAlone reports whether the reporting node is the only node of its cluster.

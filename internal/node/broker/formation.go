@@ -112,6 +112,7 @@ func (b *Broker) startQuorum(context.Context) error {
 		return nil
 	})
 	b.logs.LogRecoveryResult("the metadata log", dir, log.Recovery())
+	b.cluster.SetFoundingLevel(b.place.Level)
 	c := b.config.Quorum
 	// Seeds are addresses at which to ask for the leader. CheckEmptyLog keeps a node that has lost
 	// its metadata log from starting the cluster afresh. Applied lists the changes on which the log

@@ -297,7 +297,7 @@ func (c *Controller) bootstrap() {
 		if !isEmpty(head) {
 			return nil
 		}
-		return controller.Bootstrap()
+		return controller.BootstrapAt(c.opt.Metadata.foundingLevel)
 	}, func(error) {}) // the caller's command fails too
 }
 

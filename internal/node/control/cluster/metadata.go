@@ -30,6 +30,7 @@ import (
 	"github.com/moldau/moldau/internal/node/control/quorum"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/staterecord"
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // MetadataDir is the subdirectory of metadata.log.dir that holds the metadata log. The name is not
@@ -55,6 +56,7 @@ type Metadata struct {
 	// schemaIDEpoch is the latest epoch in which this node has given out a schema ID. The quorum's loop owns it.
 	schemaIDEpoch ident.LeaderEpoch
 	dedicated     sync.Map // node ID to whether its Hello says that it lacks the broker role
+	foundingLevel int16    // of moldau.version, if this node writes the first records of the cluster
 }
 
 const notActive ident.LeaderEpoch = -1
@@ -66,6 +68,7 @@ func NewMetadata() *Metadata {
 	md.committed.store(empty)
 	md.publisher.published.store(empty)
 	md.activeEpoch.store(notActive)
+	md.foundingLevel = wire.MoldauVersionMax
 	return md
 }
 

@@ -22,3 +22,7 @@ func (md *Metadata) VoterVersions() controller.VoterVersions {
 	}
 	return versions
 }
+
+// SetFoundingLevel sets the level of moldau.version at which this node would begin a new cluster. It must
+// be called before Open or Start.
+func (md *Metadata) SetFoundingLevel(level int16) { md.foundingLevel = level }

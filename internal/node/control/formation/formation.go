@@ -28,6 +28,7 @@ import (
 	"github.com/moldau/moldau/internal/node/control/quorum"
 	"github.com/moldau/moldau/internal/node/peer"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/wire"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
 
@@ -77,6 +78,7 @@ type Manager struct {
 		record      record // the content of formation.json
 		state       formation.State
 		controllers []ident.BrokerID  // the seeds' node IDs, once this empty node has heard from all
+		level       int16             // see formation.Report.Level
 		waiting     string            // what Resolve is waiting for
 		metadata    *cluster.Metadata // nil until Attach
 	}
@@ -91,11 +93,14 @@ type Outcome struct {
 	// Voters are the initial voters of a new metadata log if this node is one of them.
 	Voters []quorum.Voter
 	Seeds  []string // addresses at which to look for the quorum's leader
+	// Level is the level of moldau.version of a new cluster. It is one that all founders support.
+	Level int16
 }
 
 // New reads what an earlier run has stored. It fails if that contradicts the configuration.
 func New(opt Options) (*Manager, error) {
 	m := &Manager{opt: opt, changing: make(chan struct{}, 1), candidates: make(map[ident.DirectoryID]candidacy)}
+	m.mu.level = wire.MoldauVersionMax
 	self := func() peer.Identity { return peer.Identity{NodeID: m.Identity().NodeID, Incarnation: opt.Incarnation} }
 	m.brokers = &peer.Dialer{Env: opt.Env, Self: self, Security: opt.BrokerSecurity, Resolver: opt.Resolver}
 	m.controllers = &peer.Dialer{Env: opt.Env, Self: self, Security: opt.ControllerSecurity, Resolver: opt.Resolver}
@@ -193,7 +198,7 @@ func (m *Manager) Resolve(ctx context.Context) (Outcome, error) {
 	}
 	m.isIdentityFinal.Store(true)
 	r := m.currentRecord()
-	out := Outcome{ClusterID: r.ClusterID, Self: quorum.Voter(m.self())}
+	out := Outcome{ClusterID: r.ClusterID, Self: quorum.Voter(m.self()), Level: m.report().Level}
 	// The founders are the initial voters.
 	if formation.HasDirectory(r.Founders, r.Directory) {
 		for _, v := range r.Founders {
@@ -237,6 +242,9 @@ func (m *Manager) discover(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
+		m.mu.Lock()
+		m.mu.level = formation.CommonLevel(m.mu.level, results)
+		m.mu.Unlock()
 		mayFound := len(m.opt.Config.Quorum.Join) == 0 // --join names members of an existing cluster
 		decision, err := formation.Decide(m.report(), results, mayFound)
 		switch {

@@ -163,6 +163,7 @@ func (m *Manager) report() formation.Report {
 		Controllers: m.mu.controllers, // the seeds' node IDs, once an empty node has heard from all
 		Self:        formation.Replica{ID: r.NodeID, Directory: r.Directory, Endpoints: m.quorumEndpoints()},
 		Incarnation: m.opt.Incarnation,
+		Level:       m.mu.level,
 		Recovery:    r.Recovery, // the latest recovery from a lost majority, or nil
 	}
 	m.mu.Unlock()
@@ -250,8 +251,15 @@ func (m *Manager) Handler(key wire.Key) server.Handler {
 func handler[Q, R any](e env.Env, handle func(context.Context, Q) (R, error)) server.Handler {
 	return func(c *server.Call) server.Pending {
 		var req Q
-		if len(c.Body) > requestBytesMax || json.Unmarshal(c.Body, &req) != nil {
+		if len(c.Body) > requestBytesMax {
 			return server.CloseConnection(fmt.Errorf("%w: %s request", wire.ErrMalformed, c.Key))
+		}
+		unmarshal := wire.UnmarshalStrict
+		if c.Key == wire.ProbeCluster { // which changes nothing
+			unmarshal = json.Unmarshal
+		}
+		if err := unmarshal(c.Body, &req); err != nil {
+			return server.CloseConnection(fmt.Errorf("%w: %s request: %w", wire.ErrMalformed, c.Key, err))
 		}
 		ctx, cancel := env.WithTimeout(context.Background(), e.Clock, requestTimeout)
 		closed, ended := c.PrepareToBlock(), make(chan struct{})

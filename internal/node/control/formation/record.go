@@ -1,6 +1,7 @@
 package formation
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -59,6 +60,9 @@ func readRecord(fsys env.FS, dir string) (r record, err error) {
 	if err == nil {
 		err = json.Unmarshal(b, &r)
 	}
+	if err == nil {
+		err = r.readAddresses(b)
+	}
 	if err == nil && r.Directory.IsZero() {
 		err = errors.New("directory_id is missing")
 	}
@@ -67,6 +71,32 @@ func readRecord(fsys env.FS, dir string) (r record, err error) {
 			"or move %s elsewhere to fetch the metadata from the other nodes", path, err, dir)
 	}
 	return r, nil
+}
+
+// readAddresses fills in the endpoints of a file of format version 1, which has one address in their place.
+func (r *record) readAddresses(encoded []byte) error {
+	type node struct{ Address ident.Endpoints }
+	var old struct {
+		node
+		Founders []node
+		Recovery struct {
+			FormerVoters []node `json:"former_voters"`
+		}
+	}
+	if err := json.Unmarshal(encoded, &old); err != nil {
+		return err
+	}
+	fill := func(replicas []formation.Replica, from []node) {
+		for i := range min(len(replicas), len(from)) {
+			replicas[i].Endpoints = cmp.Or(replicas[i].Endpoints, from[i].Address)
+		}
+	}
+	r.Endpoints = cmp.Or(r.Endpoints, old.Address)
+	fill(r.Founders, old.Founders)
+	if r.Recovery != nil {
+		fill(r.Recovery.FormerVoters, old.Recovery.FormerVoters)
+	}
+	return nil
 }
 
 // writeRecord replaces the file durably, and creates dir if necessary.
