@@ -79,6 +79,10 @@ func TestEveryOperationAuthorizes(t *testing.T) {
 			needs:   slices.Concat(alter, topicAction(access.Create)),
 			request: `{"topic":"t"}`,
 		},
+		"CheckRestoreTopic": {
+			needs:   slices.Concat(alter, topicAction(access.Create)),
+			request: `{"topic":"t"}`,
+		},
 		"ReadSetAside":         {needs: slices.Concat(alter, topicAction(access.Read))},
 		"DeleteSetAside":       {needs: slices.Concat(alter, topicAction(access.Delete))},
 		"DescribeRemoteLogs":   {needs: topicAction(access.Describe), request: `{"Topic":"t"}`},
@@ -224,6 +228,9 @@ Their names appear in the audit log, and in the metric ~moldau_operation_request
 An operation travels in tagged field 10000 of [DescribeCluster](protocol.md#describecluster), as its name, a space and a
 request in JSON. The response has JSON in the same field, and any binary data in field 10001. A failure sets the error
 message of DescribeCluster. Apache Kafka ignores the field, and the command then manages without or says that it needs Moldau.
+
+A broker refuses an operation that changes something if the request sets a field that the broker does not know.
+It ignores such a field in an operation that only reads.
 
 | Operation | What it does | Permissions | Served by |
 |---|---|---|---|

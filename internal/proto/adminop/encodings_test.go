@@ -27,6 +27,7 @@ func TestEncodings(t *testing.T) {
 	addSamples(all, ListSetAside)
 	addSamples(all, ListDeleted)
 	addSamples(all, RestoreTopic)
+	addSamples(all, CheckRestoreTopic)
 	addSamples(all, ReadSetAside)
 	addSamples(all, DeleteSetAside)
 	addSamples(all, PurgeDeleted)
