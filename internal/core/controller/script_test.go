@@ -2,6 +2,7 @@ package controller
 
 import (
 	"fmt"
+	"path/filepath"
 	"reflect"
 	"slices"
 	"strconv"
@@ -16,6 +17,7 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/staterecord"
+	"github.com/moldau/moldau/internal/testkit/golden"
 )
 
 // TestScripts runs the data-driven tests in testdata; -rewrite updates their expected output. A
@@ -42,6 +44,9 @@ import (
 // CreateTopics, only non-default configs and the total number of configs are printed.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
+		if filepath.ToSlash(path) == golden.File {
+			return
+		}
 		s := newScriptState(t)
 		datadriven.RunTest(t, path, func(_ *testing.T, d *datadriven.TestData) string {
 			words := []string{d.Cmd}
