@@ -114,7 +114,7 @@ func (m *manifest) replay(b []byte) (validLen int, err error) {
 		return 0, errors.New("not a manifest file")
 	}
 	if v := binary.BigEndian.Uint32(b[len(manifestMagic):]); v != manifestVersion {
-		return 0, fmt.Errorf("unknown version %d: use the version of Moldau that wrote it, or a later one", v)
+		return 0, fmt.Errorf("unsupported version %d: use the version of Moldau that wrote it, or a later one", v)
 	}
 	at := manifestHead
 	for at < len(b) {

@@ -135,7 +135,7 @@ func parseTrailer(b []byte) (trailer, error) {
 		snapshotBytes: int64(be.Uint32(b[16:])),
 	}
 	if version := be.Uint16(b[20:]); version != formatVersion {
-		return t, fmt.Errorf("unknown index version %d; use the release that wrote it", version)
+		return t, fmt.Errorf("unsupported index version %d; use the release that wrote it", version)
 	}
 	return t, nil
 }

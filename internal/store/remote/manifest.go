@@ -172,7 +172,7 @@ func DecodeManifest(b []byte) (*Manifest, error) {
 	}
 	version := be.Uint16(b[len(manifestMagic):])
 	if version != formatVersion {
-		return nil, fmt.Errorf("unknown manifest version %d; use the release that wrote it", version)
+		return nil, fmt.Errorf("unsupported manifest version %d; use the release that wrote it", version)
 	}
 	if checksum(b[manifestCountsAt:]) != be.Uint32(b[manifestCRCAt:]) {
 		return nil, fmt.Errorf("%w: CRC mismatch", ErrCorrupt)

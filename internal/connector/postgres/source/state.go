@@ -232,7 +232,7 @@ func (st *state) decode(key string, value []byte) error {
 		return err
 	}
 	if st.position.Version != stateVersion {
-		return fmt.Errorf("it has version %d instead of %d", st.position.Version, stateVersion)
+		return fmt.Errorf("unsupported format: it has version %d instead of %d", st.position.Version, stateVersion)
 	}
 	return nil
 }

@@ -63,7 +63,7 @@ func parseFileHeader(b []byte, magic string, size int64) error {
 		return fmt.Errorf("%w: magic is %q, expected %q", errCorrupt, b[:8], magic)
 	// A later version may have another checksum, so a damaged version cannot be told from one.
 	case version != fileVersion:
-		return fmt.Errorf("the file has version %d and this program reads version %d: "+
+		return fmt.Errorf("unsupported format: the file has version %d and this program reads version %d: "+
 			"use the program that wrote it", version, fileVersion)
 	case binary.BigEndian.Uint64(b[12:]) != uint64(size-fileHeaderLen):
 		return fmt.Errorf("%w: body is %d bytes, expected %d",
