@@ -18,7 +18,7 @@ jobs:
     timeout-minutes: 360
     steps:
       - uses: actions/checkout@v5
-        with: {fetch-depth: 0} # The upgrade test builds the newest release tag.
+        with: {fetch-depth: 0} # The upgrade test builds the previous release.
       - uses: ./.github/actions/setup
       # The tests of full disks, power loss and containers need root.
       - run: sudo env "PATH=$PATH" .ci/run ${{ matrix.target }}

@@ -1,12 +1,14 @@
 package upgrade
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"net/http"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -15,8 +17,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/testkit/poll"
+	"github.com/moldau/moldau/test/support/secured"
 	"github.com/moldau/moldau/test/support/subject"
 )
 
@@ -26,17 +30,24 @@ const (
 	expiringTopic = "expiring"
 	// timeout limits every wait. It is generous because the machine may be busy.
 	timeout = time.Minute
+
+	levelFeature  = "moldau.version"
+	adminPassword = secured.Admin + "-secret"
 )
 
 // lowSpaceWarning matches the line of /healthz that depends on the machine's disk.
 var lowSpaceWarning = regexp.MustCompile(`warning: log directory .* is low on space.*\n`)
 
-// TestRollingUpgrade replaces three nodes of the previous build one by one, while clients write in
-// transactions and a group copies their records. In each mix of builds, every node leads partitions,
-// transactions commit and retention deletes records. One node then goes back and forward again,
-// before the upgrade is finalized. After that, the previous build must refuse to start.
+// next stands for the binary under test in subject.Broker.Binary.
+const next = ""
+
+// TestRollingUpgrade replaces three secured nodes of the previous release one by one, while clients write
+// in transactions and a group copies their records. In each mix of builds, every node leads partitions,
+// transactions commit, retention deletes records, and a standby takes snapshots. The standby and one node
+// also go back and forward again, before the upgrade is finalized. After that, the previous release must
+// refuse to start, and the standby must fail over with everything.
 //
-// MOLDAU_TEST_PREVIOUS_BINARY names the previous build, which is otherwise the newest release.
+// MOLDAU_TEST_PREVIOUS_BINARY names another previous build, or saves building the release.
 func TestRollingUpgrade(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds another binary and restarts several brokers")
@@ -44,47 +55,49 @@ func TestRollingUpgrade(t *testing.T) {
 	subject.SkipIfExternal(t)
 	previous := os.Getenv("MOLDAU_TEST_PREVIOUS_BINARY")
 	if previous == "" {
-		previous = subject.BuildNewestRelease(t)
+		previous = subject.BuildPreviousRelease(t)
 	}
-	next := subject.BuildNextLevel(t)
 	c := startRollingCluster(t, previous)
 	// Finalizing must raise Kafka's features too.
-	address := c.nodes[0].Address
-	run(t, address, "cluster upgrade-feature streams.version=0 --allow-downgrade --yes")
+	run(t, c.target, "cluster upgrade-feature streams.version=0 --allow-downgrade --yes")
 	load := startWorkload(t, c.options)
 	c.expectProgress(load)
-	before := featureLevels(t, address)
+	before := featureLevels(t, c.target)
+
+	// The standby first has the later release of the two clusters, and then the earlier.
+	for _, binary := range []string{next, previous} {
+		c.replace(c.standby, binary)
+		c.awaitSnapshot()
+	}
 
 	// The active controller goes second, so the previous build first leads a quorum with a new node,
 	// and is then the minority.
 	active := c.activeController()
 	for _, i := range []int{(active + 1) % 3, active, (active + 2) % 3} {
-		c.replace(i, next)
+		c.replace(c.nodes[i], next)
 		c.expectProgress(load)
 	}
-	if after := featureLevels(t, address); !maps.Equal(after, before) {
+	if after := featureLevels(t, c.target); !maps.Equal(after, before) {
 		t.Errorf("the upgrade alone has changed the levels from %v to %v", before, after)
 	}
+	c.replace(c.standby, next)
 
 	// The node that goes back has written metadata with the next build.
-	active = c.activeController()
+	n := c.nodes[c.activeController()]
 	for _, binary := range []string{previous, next} {
-		c.replace(active, binary)
+		c.replace(n, binary)
 		c.expectProgress(load)
 	}
 
-	expectUpgradeNote(t, address, true)
-	run(t, address, "cluster finalize-upgrade --yes")
+	c.finalize(before)
 	c.expectProgress(load)
-	expectFinalized(t, address)
-	expectUpgradeNote(t, address, false)
-
-	n := c.nodes[active]
-	n.Stop(t)
-	expectRefusal(t, previous, n)
-	n.Restart(t)
-	n.AwaitReady(t)
-	c.expectProgress(load)
+	if featureLevels(t, c.target)[levelFeature] > before[levelFeature] {
+		n.Stop(t)
+		expectRefusal(t, previous, n)
+		n.Restart(t)
+		n.AwaitReady(t)
+		c.expectProgress(load)
+	}
 	load.finish(c)
 	for _, n := range c.nodes {
 		c.await("a node without warnings", func(context.Context) error {
@@ -95,20 +108,42 @@ func TestRollingUpgrade(t *testing.T) {
 			return nil
 		})
 	}
+	c.expectFailover()
 }
 
-// rollingCluster is a cluster of three processes. The node at index i has the ID i+1.
+// finalize finalizes the upgrade of both clusters, which began with the given levels.
+func (c *rollingCluster) finalize(before map[string]int16) {
+	isRaised := slices.ContainsFunc(apiVersions(c.t, c.target).SupportedFeatures,
+		func(f kmsg.ApiVersionsResponseSupportedFeature) bool {
+			return f.Name == levelFeature && f.MaxVersion > before[levelFeature]
+		})
+	for _, to := range []target{c.target, {address: c.standby.Address}} {
+		expectUpgradeNote(c.t, to, isRaised)
+		run(c.t, to, "cluster finalize-upgrade --yes")
+		expectFinalized(c.t, to)
+		expectUpgradeNote(c.t, to, false)
+	}
+}
+
+// rollingCluster is a secured cluster of three processes, and its standby.
+// The node at index i has the ID i+1.
 type rollingCluster struct {
 	t       *testing.T
 	nodes   []*subject.Node
-	options []kgo.Opt // of every client
+	standby *subject.Node
+	target  target    // as a super user
+	options []kgo.Opt // of the workload, which depends on ACLs
 	client  *kgo.Client
 	admin   *kadm.Client
 }
 
 func startRollingCluster(t *testing.T, binary string) *rollingCluster {
 	c := &rollingCluster{t: t}
-	c.nodes = subject.StartClusterOf(t, binary, 3,
+	certificates, err := secured.NewCertificates(t.TempDir(), time.Hour, "127.0.0.1")
+	c.check(err)
+	trust, err := secured.ClientTLS(certificates.CAFile())
+	c.check(err)
+	c.nodes = subject.StartSecuredClusterOf(t, binary, 3, certificates,
 		"default.replication.factor=3", "min.insync.replicas=2", "log.retention.check.interval.ms=500",
 		"offsets.topic.num.partitions=3", "transaction.state.log.num.partitions=3",
 		"group.initial.rebalance.delay.ms=0")
@@ -116,7 +151,7 @@ func startRollingCluster(t *testing.T, binary string) *rollingCluster {
 	for _, n := range c.nodes {
 		addresses = append(addresses, n.Address)
 	}
-	c.options = []kgo.Opt{
+	common := []kgo.Opt{
 		kgo.SeedBrokers(addresses...),
 		kgo.MetadataMinAge(50 * time.Millisecond),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 50 * time.Millisecond }),
@@ -125,11 +160,21 @@ func startRollingCluster(t *testing.T, binary string) *rollingCluster {
 		kgo.UnknownTopicRetries(-1),
 		kgo.AlwaysRetryEOF(), // a broker may stop before its first response on a connection
 	}
-	var err error
-	c.client, err = kgo.NewClient(c.options...)
+	c.options = slices.Concat(common, secured.Login(trust, secured.Client))
+	password := filepath.Join(t.TempDir(), "password")
+	c.check(os.WriteFile(password, []byte(adminPassword), 0o600))
+	c.target = target{
+		address: addresses[0],
+		flags: []string{
+			"--tls-ca", certificates.CAFile(), "--sasl-username", secured.Admin, "--sasl-password-file", password,
+		},
+		login: secured.Login(trust, secured.Admin),
+	}
+	c.client, err = kgo.NewClient(slices.Concat(common, c.target.login)...)
 	c.check(err)
 	t.Cleanup(c.client.Close)
 	c.admin = kadm.NewClient(c.client)
+	c.check(secured.AuthorizeClient(t.Context(), c.admin))
 	for _, topic := range []string{inputTopic, outputTopic} {
 		_, err = c.admin.CreateTopic(t.Context(), partitions, 3, nil, topic)
 		c.check(err)
@@ -137,13 +182,13 @@ func startRollingCluster(t *testing.T, binary string) *rollingCluster {
 	retention := map[string]*string{"retention.ms": kadm.StringPtr("1000")}
 	_, err = c.admin.CreateTopic(t.Context(), partitions, 3, retention, expiringTopic)
 	c.check(err)
+	c.startStandby(binary, addresses, certificates)
 	return c
 }
 
-// replace restarts the node at an index with another binary.
-func (c *rollingCluster) replace(index int, binary string) {
-	c.t.Logf("restarting node %d with %s", index+1, binary)
-	n := c.nodes[index]
+// replace restarts a node with another binary.
+func (c *rollingCluster) replace(n *subject.Node, binary string) {
+	c.t.Logf("restarting the node at %s with %s", n.Address, cmp.Or(binary, "the build under test"))
 	n.Stop(c.t)
 	n.Binary = binary
 	n.Restart(c.t)
@@ -206,6 +251,7 @@ func (c *rollingCluster) expectProgress(load *workload) {
 		}
 		return c.expectEnds(ctx, expiringTopic, starts.Offsets())
 	})
+	c.awaitSnapshot()
 }
 
 func (c *rollingCluster) electPreferred(ctx context.Context) error {

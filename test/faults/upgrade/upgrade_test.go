@@ -21,33 +21,45 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(subject.Main(m)) }
 
+// target says how commands and clients reach a cluster.
+type target struct {
+	address string
+	flags   []string // with which a command logs in
+	login   []kgo.Opt
+}
+
+func (to target) arguments(line string) []string {
+	return slices.Concat([]string{"-b", to.address}, to.flags, strings.Fields(line))
+}
+
 // A feature keeps a low level across a restart, and takes effect when the operator finalizes.
 func TestNewFeaturesWaitForTheOperator(t *testing.T) {
 	b := subject.Start(t, t.TempDir())
-	run(t, b.Address, "topic create events")
+	cluster := target{address: b.Address}
+	run(t, cluster, "topic create events")
 	b.UseTransactionsV1(t)
 	b.Stop(t)
 	b.Restart(t)
-	run(t, b.Address, "cluster finalize-upgrade --dry-run")
-	if from, to := commit(t, b.Address, "before"); to != from {
+	run(t, cluster, "cluster finalize-upgrade --dry-run")
+	if from, to := commit(t, cluster, "before"); to != from {
 		t.Errorf("before finalizing, a commit changed the epoch from %d to %d", from, to)
 	}
 
-	t.Log(run(t, b.Address, "cluster finalize-upgrade --yes"))
-	expectFinalized(t, b.Address)
-	if from, to := commit(t, b.Address, "after"); to != from+1 {
+	t.Log(run(t, cluster, "cluster finalize-upgrade --yes"))
+	expectFinalized(t, cluster)
+	if from, to := commit(t, cluster, "after"); to != from+1 {
 		t.Errorf("a commit changed the epoch from %d to %d, want a bump by one", from, to)
 	}
-	if got := readCommitted(t, b.Address, 2); !slices.Equal(got, []string{"before", "after"}) {
+	if got := readCommitted(t, cluster, 2); !slices.Equal(got, []string{"before", "after"}) {
 		t.Errorf("the topic has %q", got)
 	}
 }
 
 // expectUpgradeNote checks whether the commands say that the upgrade awaits finalizing.
-func expectUpgradeNote(t *testing.T, address string, want bool) {
+func expectUpgradeNote(t *testing.T, to target, want bool) {
 	t.Helper()
 	for _, command := range []string{"health", "info"} {
-		out, _, _ := subject.RunCommand(t, "-b", address, "cluster", command)
+		out, _, _ := subject.RunCommand(t, to.arguments("cluster "+command)...)
 		if strings.Contains(out, "note: the upgrade can still be undone") != want {
 			t.Errorf("the note is wanted: %v; cluster %s prints:\n%s", want, command, out)
 		}
@@ -62,7 +74,7 @@ func expectRefusal(t *testing.T, binary string, n *subject.Node) {
 	defer cancel()
 	out, err := exec.CommandContext(ctx, binary, "serve", "--set", "log.dirs="+n.Dir,
 		"--set", "listeners=PLAINTEXT://"+n.Address, "--set", "moldau.http.listener=").CombinedOutput()
-	if err == nil || !strings.Contains(string(out), "use a release that supports level") {
+	if err == nil || !strings.Contains(string(out), "release that supports level") {
 		t.Errorf("the previous build has exited with %v:\n%s", err, out)
 	}
 	if after := checksums(t, n.Dir); !maps.Equal(after, before) {
@@ -89,9 +101,9 @@ func checksums(t *testing.T, dir string) map[string]uint32 {
 }
 
 // run runs a command of the current build, which must succeed, and returns its output.
-func run(t *testing.T, address, line string) string {
+func run(t *testing.T, to target, line string) string {
 	t.Helper()
-	stdout, stderr, code := subject.RunCommand(t, strings.Fields("-b "+address+" "+line)...)
+	stdout, stderr, code := subject.RunCommand(t, to.arguments(line)...)
 	if code != 0 {
 		t.Fatalf("%s exits with %d:\n%s%s", line, code, stdout, stderr)
 	}
@@ -99,19 +111,19 @@ func run(t *testing.T, address, line string) string {
 }
 
 // expectFinalized checks that every feature is at its highest level.
-func expectFinalized(t *testing.T, address string) {
+func expectFinalized(t *testing.T, to target) {
 	t.Helper()
-	levels := featureLevels(t, address)
-	for _, f := range apiVersions(t, address).SupportedFeatures {
+	levels := featureLevels(t, to)
+	for _, f := range apiVersions(t, to).SupportedFeatures {
 		if levels[f.Name] != f.MaxVersion {
 			t.Errorf("%s is at level %d of %d", f.Name, levels[f.Name], f.MaxVersion)
 		}
 	}
 }
 
-func connect(t *testing.T, address string, opts ...kgo.Opt) *kgo.Client {
+func connect(t *testing.T, to target, opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
-	client, err := kgo.NewClient(append(opts, kgo.SeedBrokers(address))...)
+	client, err := kgo.NewClient(slices.Concat(opts, to.login, []kgo.Opt{kgo.SeedBrokers(to.address)})...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -119,9 +131,9 @@ func connect(t *testing.T, address string, opts ...kgo.Opt) *kgo.Client {
 	return client
 }
 
-func apiVersions(t *testing.T, address string) *kmsg.ApiVersionsResponse {
+func apiVersions(t *testing.T, to target) *kmsg.ApiVersionsResponse {
 	t.Helper()
-	resp, err := kmsg.NewPtrApiVersionsRequest().RequestWith(t.Context(), connect(t, address))
+	resp, err := kmsg.NewPtrApiVersionsRequest().RequestWith(t.Context(), connect(t, to))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -129,19 +141,19 @@ func apiVersions(t *testing.T, address string) *kmsg.ApiVersionsResponse {
 }
 
 // featureLevels returns the finalized levels by name.
-func featureLevels(t *testing.T, address string) map[string]int16 {
+func featureLevels(t *testing.T, to target) map[string]int16 {
 	t.Helper()
 	levels := map[string]int16{}
-	for _, f := range apiVersions(t, address).FinalizedFeatures {
+	for _, f := range apiVersions(t, to).FinalizedFeatures {
 		levels[f.Name] = f.MaxVersionLevel
 	}
 	return levels
 }
 
 // commit writes a value in a transaction and returns the producer epoch before and after it.
-func commit(t *testing.T, address, value string) (from, to int16) {
+func commit(t *testing.T, cluster target, value string) (from, to int16) {
 	t.Helper()
-	client := connect(t, address, kgo.TransactionalID("upgraded"), kgo.DefaultProduceTopic("events"))
+	client := connect(t, cluster, kgo.TransactionalID("upgraded"), kgo.DefaultProduceTopic("events"))
 	_, from, err := client.ProducerID(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -163,9 +175,9 @@ func commit(t *testing.T, address, value string) (from, to int16) {
 }
 
 // readCommitted returns the first n committed values of the topic "events".
-func readCommitted(t *testing.T, address string, n int) (values []string) {
+func readCommitted(t *testing.T, to target, n int) (values []string) {
 	t.Helper()
-	client := connect(t, address, kgo.ConsumeTopics("events"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+	client := connect(t, to, kgo.ConsumeTopics("events"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 	for len(values) < n {
 		fetches := client.PollFetches(t.Context())

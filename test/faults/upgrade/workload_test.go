@@ -36,6 +36,7 @@ type workload struct {
 
 func startWorkload(t *testing.T, options []kgo.Opt) *workload {
 	w := &workload{History: history.New(nil), t: t, options: options}
+	w.ClientOptions = options
 	w.stopWriter = w.start(w.write, "writer")
 	w.stopCopiers = w.start(w.copy, "copier-1", "copier-2")
 	return w

@@ -67,7 +67,15 @@ func StartVariedCluster(t testing.TB, n int, configs NodeConfigs) []*Node {
 // broker's own defaults for replication. The certificates must be those of 127.0.0.1.
 func StartSecuredCluster(t testing.TB, n int, certificates *secured.Certificates, configs ...string) []*Node {
 	t.Helper()
-	return startCluster(t, "" /* binary */, n, certificates, sameForAll(configs))
+	return StartSecuredClusterOf(t, "" /* binary */, n, certificates, configs...)
+}
+
+// StartSecuredClusterOf is StartSecuredCluster with another binary; see Broker.Binary.
+func StartSecuredClusterOf(
+	t testing.TB, binary string, n int, certificates *secured.Certificates, configs ...string,
+) []*Node {
+	t.Helper()
+	return startCluster(t, binary, n, certificates, sameForAll(configs))
 }
 
 func startCluster(t testing.TB, binary string, n int, certificates *secured.Certificates, configs NodeConfigs) []*Node {

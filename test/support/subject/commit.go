@@ -12,59 +12,18 @@ import (
 	"github.com/moldau/moldau/internal/testkit/process"
 )
 
-// BuildNextLevel returns the path of a moldau binary that is built from the working tree, but supports
-// one more level of moldau.version.
-func BuildNextLevel(t testing.TB) string {
-	t.Helper()
-	check := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	root, err := process.ModuleRoot()
-	check(err)
-	original := filepath.Join(root, "internal", "proto", "wire", "private.go")
-	source, err := os.ReadFile(original)
-	check(err)
-	const declaration = "MoldauVersionMax = "
-	before, after, found := strings.Cut(string(source), declaration)
-	if !found {
-		t.Fatalf("%s lacks %q", original, declaration)
-	}
+// previousRelease is the commit of the newest release, which need not have a tag.
+const previousRelease = "29f1f0bcc5e5e7d2c9db8ba35d24d4bcde7ea6a1"
 
-	dir := t.TempDir()
-	raised := filepath.Join(dir, "private.go")
-	check(os.WriteFile(raised, []byte(before+declaration+"1 + "+after), 0o600))
-	encoded, err := json.Marshal(map[string]any{"Replace": map[string]string{original: raised}})
-	check(err)
-	overlay := filepath.Join(dir, "overlay.json")
-	check(os.WriteFile(overlay, encoded, 0o600))
-	binary := filepath.Join(dir, "moldau")
-	check(runIn(root, "go", "build", "-buildvcs=false", "-overlay", overlay, "-o", binary, "./cmd/moldau"))
-	return binary
-}
-
-// BuildNewestRelease returns the path of a moldau binary built from the newest release tag in the
-// history, not counting release candidates. It builds each release once and keeps the binary in the
-// user's cache directory. Without such a tag, it returns the binary under test.
-func BuildNewestRelease(t testing.TB) string {
+// BuildPreviousRelease returns the path of a moldau binary of the newest release. It builds each release
+// once, from the repository's history, and keeps the binary in the user's cache directory.
+func BuildPreviousRelease(t testing.TB) string {
 	t.Helper()
-	tag, err := exec.Command("git", "describe", "--tags", "--abbrev=0", "--match=v[0-9]*", "--exclude=*-*").Output()
-	if err != nil {
-		t.Logf("found no release tag, so the build under test takes its place: git describe: %v", err)
-		path, err := binary()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return path
-	}
-	commit := strings.TrimSpace(string(tag))
 	cache, err := os.UserCacheDir()
 	if err != nil {
 		t.Fatal(err)
 	}
-	path := filepath.Join(cache, "moldau", "commits", commit, "moldau")
+	path := filepath.Join(cache, "moldau", "commits", previousRelease, "moldau")
 	if _, err := os.Stat(path); err == nil {
 		return path
 	}
@@ -72,7 +31,7 @@ func BuildNewestRelease(t testing.TB) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := buildCommit(root, commit, path); err != nil {
+	if err := buildCommit(root, previousRelease, path); err != nil {
 		t.Fatal(err)
 	}
 	return path
