@@ -184,8 +184,8 @@ func ReadManifest(ctx context.Context, repo Repository, id string) (*Manifest, e
 		return nil, fmt.Errorf("%s: %w", repo.Path(name), err)
 	}
 	if m.Magic != manifestMagic || m.Version != manifestVersion {
-		return nil, fmt.Errorf("unsupported format: %s has format version %d of %q, but this program reads version %d of %q; "+
-			"use the release that wrote it",
+		return nil, fmt.Errorf("unsupported format: %s has format version %d of %q, "+
+			"but this program reads version %d of %q; use the release that wrote it",
 			repo.Path(name), m.Version, m.Magic, manifestVersion, manifestMagic)
 	}
 	m.ID = id // the directory may have been renamed or copied
