@@ -139,7 +139,7 @@ type rollingCluster struct {
 
 func startRollingCluster(t *testing.T, binary string) *rollingCluster {
 	c := &rollingCluster{t: t}
-	certificates, err := secured.NewCertificates(t.TempDir(), time.Hour, "127.0.0.1")
+	certificates, err := secured.NewCertificates(t.TempDir(), 365*24*time.Hour, "127.0.0.1")
 	c.check(err)
 	trust, err := secured.ClientTLS(certificates.CAFile())
 	c.check(err)
