@@ -36,7 +36,7 @@ SLOWEST  := ./streams/internal/batchtest ./streams $(BROKER) ./internal/cli
 TEST_ALL  = $(TEST) -tags synctests -p $(JOBS) $(SLOWEST) ./...
 
 .DEFAULT_GOAL := help
-.PHONY: help build build-iceberg wheel test-iceberg demo lint check test test-all test-interop test-nightly test-upstream test-long smoke smoke-wine smoke-arm64 release test-release release-checks lint-release site test-docs race race-compile bench bench-streams fuzz soak topologies sim faults powerloss chaos endurance mutate docs cross clean
+.PHONY: help build build-iceberg wheel test-iceberg demo lint check test test-all test-interop archives test-nightly test-upstream test-long smoke smoke-wine smoke-arm64 release test-release release-checks lint-release site test-docs race race-compile bench bench-streams fuzz soak topologies sim faults powerloss chaos endurance mutate docs cross clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -137,6 +137,17 @@ GATE_TESTS    = $(shell awk -F '[^A-Za-z0-9_/]+' '/^[a-z]/ && $$2 ~ /^Test/ {pri
 test-interop: ## run the short tests with real clients and servers that test/gate.txt lists
 	$(GO) build -o bin/test/moldau ./cmd/moldau
 	cd test && $(TEST) -p 2 -count=1 -timeout 30m -run '^($(GATE_TESTS))$$' $(GATE_PACKAGES)
+
+ARCHIVES := test/faults/archives
+archives: ## have the release COMMIT write its data to test/faults/archives/testdata (needs PostgreSQL)
+	$(if $(COMMIT),,$(error name a commit or tag, as in: make archives COMMIT=v0.1.0))
+	@test ! -e $(ARCHIVES)/testdata/$(COMMIT).tar.zst || { echo "$(COMMIT) has an archive, which must stay as it is"; exit 1; }
+	source=$$(mktemp -d) && trap 'rm -rf "$$source"' EXIT && \
+		git archive $(COMMIT) | tar -x -C "$$source" && cp -R $(ARCHIVES)/job "$$source/cmd" && \
+		$(GO) -C "$$source" build -trimpath -o bin/ ./cmd/moldau ./cmd/job && \
+		cd $(ARCHIVES) && CI=true MOLDAU_TEST_BINARY="$$source/bin/moldau" \
+		$(TEST) -count=1 -run '^TestMakeArchive$$' . -make $(COMMIT) -job "$$source/bin/job"
+	cd $(ARCHIVES) && $(TEST) -count=1 -run '^TestArchivesOpen$$/^$(COMMIT)$$' .
 
 # A killed process has no exit code for a race, so the detector writes its reports to files.
 RACE_DIR := $(CURDIR)/bin/race

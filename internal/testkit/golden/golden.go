@@ -37,7 +37,7 @@ func Check(t testing.TB, encodings Encodings) {
 		t.Fatal(err)
 	}
 	unseen := maps.Clone(encodings)
-	for line := range strings.Lines(string(text)) {
+	for _, line := range slices.Collect(strings.Lines(string(text))) { // t.Helper does not cover an iterator
 		name, want, _ := strings.Cut(strings.TrimRight(line, "\r\n"), ": ")
 		got, isWritten := unseen[name]
 		delete(unseen, name)
