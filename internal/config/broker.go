@@ -124,6 +124,7 @@ type Groups struct {
 	MembersMax             int
 	OffsetMetadataBytesMax int // maximum metadata size of a committed offset
 	OffsetRetention        time.Duration
+	KeepsOverdueOffsets    bool // past OffsetRetention, because that is only the default
 	OffsetRetentionCheck   time.Duration
 	OffsetsCodec           int32 // compression codec ID for __consumer_offsets
 	Consumers              Consumers
@@ -308,6 +309,7 @@ func (r *reader) readCoordinators(b *Broker) {
 		// A string of the protocol has at most MaxInt16 bytes.
 		OffsetMetadataBytesMax: min(int(r.i32("offset.metadata.max.bytes")), math.MaxInt16),
 		OffsetRetention:        saturate.Mul(r.i64("offsets.retention.minutes"), time.Minute),
+		KeepsOverdueOffsets:    !r.isSet("offsets.retention.minutes"),
 		OffsetRetentionCheck:   r.ms("offsets.retention.check.interval.ms"),
 		OffsetsCodec:           r.i32("offsets.topic.compression.codec"),
 		Consumers:              r.consumers(),

@@ -141,7 +141,8 @@ var groupCoordinatorKeys = []keyDef{
 	{"offsets.retention.check.interval.ms", TypeLong, "600000", atLeast(1), static, implemented,
 		"Interval between checks for expired offsets, in milliseconds."},
 	{"offsets.retention.minutes", TypeInt, "10080", atLeast(1), static, implemented,
-		"Retention time of committed offsets after a group becomes empty, in minutes."},
+		"Retention time of committed offsets after a group becomes empty, in minutes; " +
+			"unless it is set, offsets that point into their logs are kept longer."},
 	{"offsets.topic.compression.codec", TypeInt, "0", anyValue, static, implemented,
 		"Compression codec ID for the offsets topic: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd."},
 	{"offsets.topic.num.partitions", TypeInt, "50", atLeast(1), static, implemented,

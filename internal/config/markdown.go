@@ -49,7 +49,6 @@ func essentialSections() []essentialSection {
 			{"num.partitions", "Set the number of partitions for topics that are created without one."},
 			{"auto.create.topics.enable", "Set `false`, so that a misspelled name is an error and not a new topic."},
 			{"log.retention.hours", "Set how long topics without their own `retention.ms` keep records."},
-			{"offsets.retention.minutes", "Raise it if a group may be stopped for a week. It loses its offsets then."},
 		}},
 		{"Built-in services", ScopeBroker, []essentialKey{
 			{"moldau.http.listener", "Set `:9644` to reach the console, metrics and probes from other machines."},

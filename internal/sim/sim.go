@@ -132,6 +132,7 @@ func newSimulation(s *scheduler, p plan) *simulation {
 	}
 	static, err := config.ResolveBroker(nil)
 	must.True(err == nil, "resolve the default config: %v", err)
+	static.Groups.KeepsOverdueOffsets = false // so that a wrong clock could expire them
 	static.Membership.SessionTimeout = p.timeouts.session
 	static.Elections.ImbalanceCheckInterval = p.timeouts.imbalanceCheck
 	sim.config = controller.Env{ClusterID: clusterID, Config: &static, NewTopicID: sim.newUUID, Seed: s.rand.Uint64()}

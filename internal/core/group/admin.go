@@ -172,11 +172,12 @@ func (gs *Groups) IDs() (ids []string) {
 
 // AppendPositions appends the committed offsets of the given groups to dst, ordered by topic and
 // partition within each. It omits negative offsets, which clients commit to mean that there is none.
+// It also omits overdue offsets, so that abandoned groups cause no alerts.
 func (gs *Groups) AppendPositions(dst []Position, ids []string) []Position {
 	for _, id := range ids {
 		stored := gs.committedOffsets(id)
 		for _, tp := range stored.committedPartitions() {
-			if o, ok := stored.byPartition[tp].current(gs.cluster, tp); ok && o.Next >= 0 {
+			if o, ok := stored.lookUp(gs.cluster, tp); ok && o.Next >= 0 && !o.isOverdue {
 				dst = append(dst, Position{id, tp, o.Next})
 			}
 		}

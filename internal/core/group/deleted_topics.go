@@ -45,7 +45,7 @@ func (gs *Groups) scheduleTopicCleanup(now time.Time) {
 	}
 }
 
-// adoptTopics gives the loaded offsets that have no topic ID the one from the current image.
+// adoptTopics gives the loaded offsets what their records lack, from the current image.
 func (gs *Groups) adoptTopics() {
 	adopt := func(list map[moldau.TopicPartition]Offset) {
 		for tp, o := range list { // order does not matter: offsets are independent
@@ -61,14 +61,16 @@ func (gs *Groups) adoptTopics() {
 	}
 }
 
-// adoptTopic sets the topic ID from im if it is unknown.
+// adoptTopic sets the topic ID and the partition count from im if they are unknown.
 func (o *Offset) adoptTopic(im *metadata.Image, name string) {
-	if !o.topic.IsZero() {
-		return
+	if o.topic.IsZero() {
+		if t := im.Topic(name); t != nil {
+			o.topic = t.ID
+			o.isAdopted = true
+		}
 	}
-	if t := im.Topic(name); t != nil {
-		o.topic = t.ID
-		o.isAdopted = true
+	if o.firstCount == 0 {
+		o.firstCount = partitionCountOf(im.TopicByID(o.topic))
 	}
 }
 
@@ -118,10 +120,6 @@ func (o Offset) restorable(im *metadata.Image) (list []Offset) {
 	return list
 }
 
-// earlierOffsetTag is a tagged field of an offset's value that Apache Kafka does not have. It holds
-// another such value, for a deleted topic of the same name.
-const earlierOffsetTag = 10000
-
 // nestOffsets stores list in v.
 func nestOffsets(v *kmsg.OffsetCommitValue, list []Offset) {
 	if len(list) > 0 {
@@ -132,7 +130,7 @@ func nestOffsets(v *kmsg.OffsetCommitValue, list []Offset) {
 }
 
 func (o Offset) value() *kmsg.OffsetCommitValue {
-	return &kmsg.OffsetCommitValue{
+	v := &kmsg.OffsetCommitValue{
 		Version:         offsetValueVersion,
 		TopicID:         o.topic,
 		Offset:          int64(o.Next),
@@ -140,6 +138,10 @@ func (o Offset) value() *kmsg.OffsetCommitValue {
 		Metadata:        o.Metadata(),
 		CommitTimestamp: o.CommitMs,
 	}
+	if o.isOverdue {
+		v.UnknownTags.Set(overdueTag, []byte{1})
+	}
+	return v
 }
 
 // needsTopicID reports whether o must be written again with the ID of its deleted topic. The next load

@@ -14,5 +14,7 @@ func TestEncodings(t *testing.T) {
 	nestOffsets(v, []Offset{*earlier, {}})
 	golden.Check(t, golden.Encodings{
 		"earlierOffsetTag": v.AppendTo(nil),
+		"overdueTag":       Offset{isOverdue: true}.value().AppendTo(nil),
+		"firstCountTag":    (&OffsetCommitRecord{Value: earlier.value(), firstCount: 300}).AppendValue(nil),
 	})
 }

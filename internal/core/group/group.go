@@ -43,6 +43,8 @@ type group struct {
 
 	offsets offsets
 	sweepAt time.Time // when to delete expired offsets; zero if not scheduled
+	// overduePlan says which of the offsets that were kept past their retention go then. It may be nil.
+	overduePlan *OverduePlan
 
 	// These two are empty unless the ID is or was that of a share group.
 	sharePartitions sharePartitions // the partitions for which the share coordinator has state

@@ -170,7 +170,7 @@ func (gs *Groups) Tick(now time.Time) Output {
 	if !gs.nextExpiryCheck.IsZero() && !now.Before(gs.nextExpiryCheck) {
 		gs.nextExpiryCheck = now.Add(gs.cfg.OffsetRetentionCheck)
 		for _, g := range gs.sorted() {
-			at, ok := g.earliestExpiry(gs.cfg.OffsetRetention)
+			at, ok := g.earliestExpiry(&gs.cfg)
 			hasExpired := ok && !now.Before(at)
 			// A group lags if it has yet to react to a deleted topic or an added partition.
 			if hasExpired || g.lagsBehindTopics(gs.cluster) {

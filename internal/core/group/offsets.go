@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
@@ -27,10 +28,12 @@ type Offset struct {
 	CommitMs int64         // the time of the commit, in Unix milliseconds
 	Epoch    ident.LeaderEpoch
 
-	isAdopted    bool          // its record has no topic ID
-	topic        ident.TopicID // tells the topic from a later one with its name; zero if unknown
-	recordOffset moldau.Offset // position of the commit's record in __consumer_offsets
-	extras       *offsetExtras // immutable; nil if all of them are unset
+	isAdopted    bool           // its record has no topic ID
+	isOverdue    bool           // it was kept at the end of its retention, and has no metric
+	topic        ident.TopicID  // tells the topic from a later one with its name; zero if unknown
+	firstCount   partitionCount // of the topic, at the group's first commit in this partition
+	recordOffset moldau.Offset  // position of the commit's record in __consumer_offsets
+	extras       *offsetExtras  // immutable; nil if all of them are unset
 }
 
 type offsetExtras struct {
@@ -84,7 +87,9 @@ func (gs *Groups) offsetOf(r *OffsetCommitRecord, at moldau.Offset) Offset {
 		Next:         moldau.Offset(v.Offset),
 		Epoch:        ident.LeaderEpoch(v.LeaderEpoch),
 		CommitMs:     v.CommitTimestamp,
+		isOverdue:    wire.TaggedField(&v.UnknownTags, overdueTag) != nil,
 		topic:        v.TopicID,
+		firstCount:   r.firstCount,
 		recordOffset: at,
 	}
 	c.adoptTopic(gs.cluster, r.Partition.Topic) // looks up the topic ID if the record has none
@@ -106,6 +111,20 @@ func (gs *Groups) offsetOf(r *OffsetCommitRecord, at moldau.Offset) Offset {
 		c.extras = new(extras)
 	}
 	return c
+}
+
+// lookUp returns the committed offset in the topic that has the name of tp now.
+func (o *offsets) lookUp(im *metadata.Image, tp moldau.TopicPartition) (_ Offset, ok bool) {
+	stored, ok := o.byPartition[tp]
+	if !ok {
+		return Offset{}, false
+	}
+	return stored.current(im, tp)
+}
+
+// writeOffset stores an offset that no client has just committed.
+func (op *groupOp) writeOffset(tp moldau.TopicPartition, o Offset) {
+	op.appendRecord(&OffsetCommitRecord{ID: op.id, Partition: tp, Value: o.value(), firstCount: o.firstCount})
 }
 
 // hasAny reports whether the group has a committed or pending offset.
@@ -189,8 +208,14 @@ func (gs *Groups) CommitOffsets(now time.Time, to rsm.Ticket, c *Commit) Output 
 			case len(o.Metadata) > op.cfg.OffsetMetadataBytesMax:
 				codes[i] = errcode.OffsetMetadataTooLarge
 			default:
-				values[i] = op.newOffsetValue(c, o)
-				records[i] = OffsetCommitRecord{ID: op.id, Partition: o.Partition, Value: &values[i]}
+				before := op.offsets.byPartition[o.Partition]
+				values[i] = op.newOffsetValue(c, o, before)
+				records[i] = OffsetCommitRecord{
+					ID:         op.id,
+					Partition:  o.Partition,
+					Value:      &values[i],
+					firstCount: op.firstPartitionCount(before, o.Topic),
+				}
 				op.appendRecord(&records[i])
 			}
 		}
@@ -198,7 +223,7 @@ func (gs *Groups) CommitOffsets(now time.Time, to rsm.Ticket, c *Commit) Output 
 	})
 }
 
-func (op *groupOp) newOffsetValue(c *Commit, o CommitOffset) kmsg.OffsetCommitValue {
+func (op *groupOp) newOffsetValue(c *Commit, o CommitOffset, before Offset) kmsg.OffsetCommitValue {
 	v := kmsg.NewOffsetCommitValue()
 	v.Version = offsetValueVersion
 	v.TopicID = o.Topic
@@ -210,10 +235,11 @@ func (op *groupOp) newOffsetValue(c *Commit, o CommitOffset) kmsg.OffsetCommitVa
 		// An offset with a future timestamp would outlive its retention.
 		v.CommitTimestamp = min(v.CommitTimestamp, int64(o.Timestamp))
 	}
-	before := op.offsets.byPartition[o.Partition]
 	earlier := before.restorable(op.cluster)
-	if live, ok := before.current(op.cluster, o.Partition); ok && op.cluster.DeletedTopic(o.Topic) != nil {
-		earlier = append(earlier, live) // a restore has replaced the topic of this commit meanwhile
+	if op.cluster.DeletedTopic(o.Topic) != nil {
+		if live, ok := before.current(op.cluster, o.Partition); ok {
+			earlier = append(earlier, live) // a restore has replaced the topic of this commit meanwhile
+		}
 	}
 	nestOffsets(&v, earlier)
 	if c.Retention >= 0 && len(earlier) == 0 {
@@ -286,7 +312,7 @@ func leadershipProof() OffsetCommitRecord {
 }
 
 // FetchResult is the reply to a [Fetch]. If Code is errcode.None, Offsets and Codes are parallel to
-// Partitions, and Next is -1 for a partition without a committed offset.
+// Partitions, and Next is -1 for a partition without an offset.
 type FetchResult struct {
 	Code       errcode.Code
 	Partitions []moldau.TopicPartition
@@ -318,15 +344,19 @@ func (gs *Groups) fetch(f *Fetch, g groupView, stored offsets) FetchResult {
 	}
 	r := FetchResult{Partitions: f.Partitions}
 	if f.All {
-		r.Partitions = slices.DeleteFunc(stored.committedPartitions(), func(tp moldau.TopicPartition) bool {
-			_, ok := stored.byPartition[tp].current(gs.cluster, tp)
-			return !ok
-		})
+		r.Partitions = stored.currentPartitions(gs.cluster)
 	}
+	// Most fetches find all their offsets, and so need no pass over those of the group.
+	var added addedPartitions
+	hasSearched := false
 	for _, tp := range r.Partitions {
-		o, ok := stored.byPartition[tp]
-		if ok {
-			o, ok = o.current(gs.cluster, tp)
+		o, ok := stored.lookUp(gs.cluster, tp)
+		if !ok && !hasSearched {
+			added = stored.addedPartitions(gs.cluster, nil /* ignored */)
+			hasSearched = true
+		}
+		if !ok && added.contains(tp) {
+			o, ok = startOffset(), true
 		}
 		code := errcode.None
 		if f.Stable && stored.hasPending(tp) {
@@ -367,16 +397,15 @@ func (gs *Groups) DeleteOffsets(now time.Time, to rsm.Ticket, id string, partiti
 		}
 		op.out.NonAtomic = true
 		codes := make([]errcode.Code, len(partitions))
-		deleted := map[moldau.TopicPartition]bool{}
+		var deleted []moldau.TopicPartition
 		for i, tp := range partitions {
-			_, known := op.offsets.byPartition[tp]
 			if !isComplete || slices.Contains(subscribed, tp.Topic) {
 				codes[i] = errcode.GroupSubscribedToTopic
-			} else if !deleted[tp] && (known || op.offsets.hasPending(tp)) {
-				deleted[tp] = true
-				op.appendRecord(&OffsetCommitRecord{ID: op.id, Partition: tp})
+			} else {
+				deleted = append(deleted, tp)
 			}
 		}
+		op.deleteOffsets(deleted)
 		op.reply(to, DeleteOffsetsResult{Codes: codes})
 	})
 }
@@ -401,95 +430,4 @@ func (c *classicGroup) subscribedTopics() (topics []string, isComplete bool) {
 	}
 	slices.Sort(topics)
 	return slices.Compact(topics), isComplete
-}
-
-// topicUsage returns a function that reports whether the offsets of a topic are unused, and since
-// when. A zero time means since their commit. emptied is when the last member left.
-func (c *classicGroup) topicUsage(emptied time.Time) func(topic string) (since time.Time, unused bool) {
-	subscribed, known := c.subscribedTopics()
-	return func(topic string) (time.Time, bool) {
-		switch {
-		case c.protocolType == "": // the group never had a member
-			return time.Time{}, true
-		case c.state == Empty:
-			return emptied, true
-		}
-		return time.Time{}, c.state == Stable && known && !slices.Contains(subscribed, topic)
-	}
-}
-
-// expiryFunc returns a function that computes when an offset expires. That function returns false
-// while the offset is in use (G-8).
-func (g *group) expiryFunc(retention time.Duration) func(moldau.TopicPartition, Offset) (time.Time, bool) {
-	usage := g.membership().topicUsage(g.emptySince)
-	return func(tp moldau.TopicPartition, o Offset) (time.Time, bool) {
-		if g.offsets.hasPending(tp) { // wait for the open transaction to end
-			return time.Time{}, false
-		}
-		if expires := o.Expires(); !expires.IsZero() {
-			return expires, true
-		}
-		since, unused := usage(tp.Topic)
-		// Retention counts from the commit, or from when the topic became unused if that is later.
-		return later(since, time.UnixMilli(o.CommitMs)).Add(retention), unused
-	}
-}
-
-func later(a, b time.Time) time.Time {
-	if a.Before(b) {
-		return b
-	}
-	return a
-}
-
-// expiresWithLastOffset reports whether the group is empty and is deleted once it has no offsets.
-func (g *group) expiresWithLastOffset() bool {
-	m := g.membership()
-	return m.groupState() == Empty && m.expiresWhenUnused()
-}
-
-// earliestExpiry returns the first time at which an offset, or the empty group itself, can be
-// deleted.
-func (g *group) earliestExpiry(retention time.Duration) (first time.Time, ok bool) {
-	if !g.offsets.hasAny() && g.expiresWithLastOffset() {
-		return g.emptySince, true
-	}
-	expires := g.expiryFunc(retention)
-	for tp, o := range g.offsets.byPartition { // order does not matter: this computes a minimum
-		if e, canExpire := expires(tp, o); canExpire && (!ok || e.Before(first)) {
-			first, ok = e, true
-		}
-	}
-	return first, ok
-}
-
-// deleteExpiredOffsets writes tombstones for offsets that have expired or whose topic was deleted.
-// An empty group is deleted with its last offset.
-func (op *groupOp) deleteExpiredOffsets() {
-	expires := op.expiryFunc(op.cfg.OffsetRetention)
-	all := op.offsets.allPartitions()
-	remaining := len(all)
-	// A clock that is ahead must delete nothing, so other nodes must agree that now has passed.
-	// Without a function to ask them, this node's clock is trusted.
-	confirmed := op.otherClocksConfirm == nil || op.otherClocksConfirm(op.now)
-	appliesRetention := confirmed && !op.cluster.IsBackupCopy()
-	for _, tp := range all {
-		o := op.offsets.byPartition[tp]
-		if o.needsTopicID(op.cluster) {
-			op.appendRecord(&OffsetCommitRecord{ID: op.id, Partition: tp, Value: o.value()})
-		}
-		if len(o.restorable(op.cluster)) > 0 { // it expires with its topic
-			continue
-		}
-		e, canExpire := expires(tp, o)
-		expired := appliesRetention && canExpire && !op.now.Before(e)
-		if expired || op.offsets.areOfDeletedTopic(op.cluster, tp) {
-			op.appendRecord(&OffsetCommitRecord{ID: op.id, Partition: tp})
-			remaining--
-		}
-	}
-	// A client that was just issued a member ID is about to join, so its group must stay.
-	if remaining == 0 && op.expiresWithLastOffset() && len(op.classicGroup.pendingMembers) == 0 {
-		op.membership().writeTombstones(op)
-	}
 }

@@ -63,6 +63,8 @@ type OffsetCommitRecord struct {
 	// TxnProducer is the producer whose transaction contains the record, or nil if the commit is
 	// not transactional.
 	TxnProducer *rsm.Producer
+
+	firstCount partitionCount // see Offset; stored in Value's encoding, if that has tagged fields
 }
 
 // TxnMarker commits or aborts a producer's transaction. It represents a control batch, and so
@@ -80,6 +82,13 @@ const (
 	offsetEpochVersion  = 3 // the first with a leader epoch
 	offsetExpiryVersion = 1 // for commits that specify a retention time
 	groupValueVersion   = 3
+)
+
+// These tagged fields of an offset's value are not Apache Kafka's. The first releases skip the last two.
+const (
+	earlierOffsetTag = 10000 // another such value, for a deleted topic of the same name
+	overdueTag       = 10001 // the byte 1, if the offset was kept at the end of its retention
+	firstCountTag    = 10002 // Offset.firstCount, as a uint16
 )
 
 // StringBytesMax is the longest string that fits in a record key or in a classic group's value,
@@ -195,7 +204,19 @@ func (c *OffsetCommitRecord) AppendValue(dst []byte) []byte {
 	if c.Value == nil {
 		return dst
 	}
-	return c.Value.AppendTo(dst)
+	start := len(dst)
+	dst = c.Value.AppendTo(dst)
+	if c.firstCount == 0 || c.Value.Version < offsetValueVersion {
+		return dst
+	}
+	// kmsg would allocate a map for the tagged field of each commit. The number of tagged fields follows
+	// the version, offset, leader epoch, metadata and commit time, and this field is the last one.
+	metadataAt := start + 2 + 8 + 4
+	_, lengthBytes := binary.Uvarint(dst[metadataAt:])
+	dst[metadataAt+lengthBytes+len(c.Value.Metadata)+8]++
+	dst = binary.AppendUvarint(dst, firstCountTag)
+	dst = binary.AppendUvarint(dst, 2 /* bytes */)
+	return binary.BigEndian.AppendUint16(dst, uint16(c.firstCount))
 }
 
 // Decode decodes a record of __consumer_offsets. It does not retain key or value.
@@ -254,6 +275,15 @@ func decodeOffsetCommit(key, value []byte) (Record, error) {
 	if err := c.Value.ReadFrom(bytes.Clone(value)); err != nil { // its tags alias the input
 		return nil, fmt.Errorf("decode offset of group %q for %v: %w", c.ID, c.Partition, err)
 	}
+	var others kmsg.Tags
+	c.Value.UnknownTags.Each(func(tag uint32, field []byte) {
+		if tag == firstCountTag && len(field) == 2 {
+			c.firstCount = partitionCount(binary.BigEndian.Uint16(field))
+		} else {
+			others.Set(tag, field)
+		}
+	})
+	c.Value.UnknownTags = others
 	return c, nil
 }
 

@@ -27,7 +27,8 @@ import (
 // input of a "run" directive is a list of these commands, in which MEMBER "-" is an empty ID:
 //
 //	set KEY=VALUE…
-//	    Change the config: delay, max-size, retention, retention-check, assignment-interval, policy.
+//	    Change the config: delay, max-size, retention, retention-check, assignment-interval, policy,
+//	    keep-overdue.
 //	join GROUP MEMBER [KEY=VALUE…] PROTOCOL:METADATA…
 //	    JoinGroup. Keys: instance, client, v, session, rebalance, type. A consumer's METADATA is
 //	    @TOPIC+…/TOPIC-PARTITION+…, its subscription and its owned partitions.
@@ -53,6 +54,10 @@ import (
 //	    Notify the coordinator of a topic deletion.
 //	journal GROUP
 //	    Print the rebalances since the last journal command.
+//	drop-overdue [limit=] [TOPIC-PARTITION=LOG-START…]
+//	    Do the broker's check of the offsets that were kept past their retention.
+//	positions
+//	    Print the offsets that have a metric.
 //	wait DURATION
 //	    Advance the clock and process timeouts.
 //	reload
@@ -73,6 +78,9 @@ func TestScripts(t *testing.T) {
 		t.Fatal("found no scripts", err)
 	}
 	for _, file := range files {
+		if filepath.Base(file) == "encodings.txt" { // belongs to TestEncodings
+			continue
+		}
 		t.Run(filepath.Base(file), func(t *testing.T) {
 			s := newHarness(t)
 			t.Cleanup(s.checkResponsesUnchanged)
@@ -208,7 +216,8 @@ func (ca commandArgs) partition(text string) moldau.TopicPartition {
 }
 
 func (h *harness) run(command string) string {
-	w := h.parse(command, "topics", "regex", "owned", "assignor", "assignment-interval", "policy", "instance", "client",
+	w := h.parse(command, "keep-overdue", "limit",
+		"topics", "regex", "owned", "assignor", "assignment-interval", "policy", "instance", "client",
 		"v", "session", "rebalance", "type", "delay", "max-size", "retention", "retention-check",
 		"producer", "stable", "member", "epoch", "ago", "slow", "as-of", "watch")
 	name := w.positional[0]
@@ -220,6 +229,10 @@ func (h *harness) run(command string) string {
 		return h.wait(w.positional[1])
 	case "journal":
 		return h.formatJournal(w.positional[1])
+	case "drop-overdue":
+		return h.dropOverdue(w)
+	case "positions":
+		return h.formatPositions()
 	case "reload":
 		h.m = h.loadAll()
 		return ""
@@ -255,6 +268,9 @@ func (h *harness) set(w commandArgs) {
 	duration("assignment-interval", &h.groupConfig.AssignmentInterval)
 	if policy, ok := w.keys["policy"]; ok {
 		h.cfg.Consumers.Upgrade, h.cfg.Consumers.Downgrade = policy == "both", policy == "both"
+	}
+	if keep, ok := w.keys["keep-overdue"]; ok {
+		h.cfg.KeepsOverdueOffsets = keep == "yes"
 	}
 	h.cfg.MembersMax = int(w.int("max-size", int64(h.cfg.MembersMax)))
 	h.cfg.Consumers.MembersMax = h.cfg.MembersMax
@@ -624,6 +640,9 @@ func (h *harness) formatRecord(r Record) string {
 		}
 		if r.TxnProducer != nil {
 			return fmt.Sprintf("%s %v=%d pending for producer %d", r.ID, r.Partition, r.Value.Offset, r.TxnProducer.ID)
+		}
+		if r.Value.UnknownTags.Len() > 0 && h.m.offsetOf(r, 0).isOverdue {
+			return fmt.Sprintf("%s %v=%d overdue", r.ID, r.Partition, r.Value.Offset)
 		}
 		return fmt.Sprintf("%s %v=%d v%d", r.ID, r.Partition, r.Value.Offset, r.Value.Version)
 	case *GroupMetadataRecord:

@@ -1,6 +1,9 @@
 package group
 
-import "github.com/moldau/moldau/internal/proto/staterecord"
+import (
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/staterecord"
+)
 
 // SnapshotOffsets returns the committed offsets of the groups that match, without those of open
 // transactions. A mirror, which copies topics to another cluster, stores them for a consistent
@@ -24,11 +27,9 @@ type offsetPacker struct {
 // pack returns the offsets that OffsetFetch would return for a group.
 func (p *offsetPacker) pack(id string) staterecord.GroupOffsets {
 	p.buffer = p.buffer[:0]
-	for tp, stored := range p.groups.committedOffsets(id).byPartition { // order does not matter: packing sorts
-		if o, ok := stored.current(p.groups.cluster, tp); ok {
-			offset := staterecord.GroupOffset{TopicPartition: tp, Offset: o.Next, Metadata: o.Metadata()}
-			p.buffer = append(p.buffer, offset)
-		}
-	}
+	stored := p.groups.committedOffsets(id)
+	stored.forEachCurrent(p.groups.cluster, func(tp moldau.TopicPartition, o Offset) { // packing sorts
+		p.buffer = append(p.buffer, staterecord.GroupOffset{TopicPartition: tp, Offset: o.Next, Metadata: o.Metadata()})
+	})
 	return staterecord.PackOffsets(p.buffer)
 }

@@ -8,10 +8,12 @@ package api
 // topic list requests all topics. v7 adds require_stable, which returns UNSTABLE_OFFSET_COMMIT if
 // an open transaction may replace the offset (KIP-447); v8 multiple groups; v9 member epochs
 // (KIP-848, G-27), which classic groups ignore; v10 topic IDs.
-// Differs from Apache: A partition that a request names twice for a group is returned once, and so
-// is a group for which it asks twice for all offsets. With require_stable, a coordinator with
-// several replicas first confirms that it is still the leader, by writing a tombstone for the empty
-// group ID (ADR 0042).
+// Differs from Apache: A partition that was added after the group's first commit in its topic has
+// the offset 0 until the group commits one, so that no consumer skips its first records. Unless
+// offsets.retention.minutes is set, an offset does not expire while its log has it.
+// A partition that a request names twice for a group is returned once, and so is a group for which
+// it asks twice for all offsets. With require_stable, a coordinator with several replicas first
+// confirms that it is still the leader, by writing a tombstone for the empty group ID (ADR 0042).
 
 import (
 	"time"

@@ -24,6 +24,17 @@ const (
 // logRange holds the log start offset and the high watermark of a partition.
 type logRange struct{ start, end int64 }
 
+// LogStarts is like logRanges, but returns only the log start offsets.
+func (h *Handlers) LogStarts(
+	ctx context.Context, partitions []moldau.TopicPartition,
+) map[moldau.TopicPartition]moldau.Offset {
+	starts := map[moldau.TopicPartition]moldau.Offset{}
+	for tp, r := range h.logRanges(ctx, partitions) { // order does not matter: into a map
+		starts[tp] = moldau.Offset(r.start)
+	}
+	return starts
+}
+
 // logRanges asks the leaders of partitions for their ranges. The partitions must be distinct, and
 // their indexes must not be negative. The result lacks the partitions whose leader fails to answer
 // in time.

@@ -446,6 +446,11 @@ func (b *Broker) serve(context.Context) error {
 	tasks.Every("hanging transactions", b.hangingTxnCheckInterval(), b.abortHanging)
 	// This has the leaders load the share partitions that have work although no member fetches.
 	tasks.Every("resume share partitions", share.ResumeInterval, func() { b.shares.Resume(tasks.Context()) })
+	if b.config.Groups.KeepsOverdueOffsets {
+		tasks.Every("overdue offsets", b.config.Groups.OffsetRetentionCheck, func() {
+			b.dropOverdueOffsets(tasks.Context())
+		})
+	}
 	tasks.Go("check share groups", b.checkShareGroups)
 	tasks.Go("interrupted transactions", b.markers.ResolveInterrupted)
 	tasks.Go("crash recovery", func(ctx context.Context) { b.txnRecovery.Run(ctx, b.markers) })

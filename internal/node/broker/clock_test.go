@@ -44,6 +44,7 @@ func withClockCluster(t *testing.T, test func(clockCluster)) {
 		c := clockCluster{testCluster: newCluster(t, 3,
 			"log.retention.check.interval.ms=1000", "offsets.retention.check.interval.ms=1000",
 			"producer.id.expiration.check.interval.ms=1000", "log.message.timestamp.type=LogAppendTime",
+			"offsets.retention.minutes=10080", // only a retention that is set deletes the offsets of this test
 			"offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1",
 			"share.coordinator.state.topic.num.partitions=1")}
 		for _, n := range c.nodes {
