@@ -44,6 +44,9 @@ import (
 // CreateTopics, only non-default configs and the total number of configs are printed.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
+		if strings.HasSuffix(path, "encodings.txt") { // belongs to TestEncodings
+			return
+		}
 		if filepath.ToSlash(path) == golden.File {
 			return
 		}

@@ -41,6 +41,9 @@ import (
 // deadlines and compares the state machine with one rebuilt from the records (INV-O4).
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
+		if strings.HasSuffix(path, "encodings.txt") { // belongs to TestEncodings
+			return
+		}
 		s := newHarness(t)
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			if d.Cmd != "run" {
