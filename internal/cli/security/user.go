@@ -220,8 +220,8 @@ func newUserDelete(c *command.CLI) *cobra.Command {
 	return &cobra.Command{
 		Use:   "delete NAME...",
 		Short: "Delete users",
-		Long: `Delete all SCRAM credentials of users. Their ACLs and quotas remain. Open connections stay
-authenticated until connections.max.reauth.ms has passed.`,
+		Long: `Delete all SCRAM credentials of users. That closes their connections and revokes their
+delegation tokens. Their ACLs and quotas remain.`,
 		Example: `  moldau user delete alice
   moldau user delete alice bob -o json`,
 		Args: command.ArgsBetween(1, command.UnlimitedArgs),

@@ -96,12 +96,34 @@ func AlterUserScramCredentials(
 		}
 		resp.Results = append(resp.Results, result)
 	}
+	recs = append(recs, revokeTokensOfDeletedUsers(im, recs)...)
 	// Replaced credentials are recorded as revoked, so that a node whose static config still has
 	// such a password refuses it. That covers a config that the checks above have not seen.
 	if former := formerCredentials(im, recs); len(former) > 0 {
 		recs = append(recs, im.RevocationRecords(former, static.has)...)
 	}
 	return resp, recs
+}
+
+// revokeTokensOfDeletedUsers returns the records that remove the delegation tokens of the users whose
+// last credential recs delete. Such a user could otherwise go on logging in. recs name each user once.
+func revokeTokensOfDeletedUsers(im *metadata.Image, recs []staterecord.Record) (removals []staterecord.Record) {
+	owners := map[string]bool{}
+	for _, rec := range recs {
+		r, ok := rec.(*staterecord.RemoveScramCredential)
+		if !ok {
+			continue
+		}
+		hasBoth := im.ScramCredential(r.User, staterecord.ScramSHA256) != nil &&
+			im.ScramCredential(r.User, staterecord.ScramSHA512) != nil
+		owners["User:"+r.User] = !hasBoth
+	}
+	for t := range im.DelegationTokens() {
+		if owners[t.Owner] {
+			removals = append(removals, &staterecord.RemoveDelegationToken{ID: t.ID})
+		}
+	}
+	return removals
 }
 
 // formerCredentials returns the credentials that recs replace or delete.

@@ -2,9 +2,11 @@ package api
 
 // AlterUserScramCredentials (key 51), version 0
 //
-// Behaviour: Sets and deletes SCRAM credentials (KIP-554). A request may name each user once. A change
-// applies to new logins and re-authentications; it closes no connection.
-// Differs from Apache: A user name and a salt have at most 1,024 bytes. If a node's static config
+// Behaviour: Sets and deletes SCRAM credentials (KIP-554). A request may name each user once. A new
+// password applies to new logins and re-authentications; it closes no connection.
+// Differs from Apache: Deleting a user's last credential closes the connections that have logged in
+// with its password, and revokes the delegation tokens that it owns.
+// A user name and a salt have at most 1,024 bytes. If a node's static config
 // has a password for the user too, a change to any other password and a deletion fail with
 // POLICY_VIOLATION, because that password would stay valid. The controller knows the static users
 // only of registered brokers and of nodes in the quorum. Any other node refuses the password in its

@@ -291,6 +291,7 @@ func StartContext(ctx context.Context, opt Options) (*Broker, error) {
 	}
 	b.warnAboutIgnoredACLs()
 	b.followSASLUpdates()
+	b.followUserDeletions()
 	b.warnAboutUsers()
 	b.logClientAddresses()
 	close(b.router.clientsOpen)

@@ -120,6 +120,24 @@ func (b *Broker) keySetWarnings() (warnings []string) {
 	return warnings
 }
 
+// followUserDeletions ends the connections of each stored user that is deleted from now on.
+func (b *Broker) followUserDeletions() {
+	if len(b.sasl.authenticators) == 0 {
+		return
+	}
+	b.runTask("user deletions", func(ctx context.Context) {
+		for {
+			checked := b.cluster.Image().Offset()
+			for _, a := range b.sasl.authenticators { // order does not matter: listeners are independent
+				a.EndDeletedUsers()
+			}
+			if b.cluster.Await(ctx, func(im *metadata.Image) bool { return im.Offset() > checked }) != nil {
+				return
+			}
+		}
+	})
+}
+
 // saslSessions returns the constructor of the SASL sessions of a listener, or nil if it has no SASL.
 func (b *Broker) saslSessions(l config.Listener) func() server.Session {
 	if !b.config.Security[l.Name].UsesSASL() {

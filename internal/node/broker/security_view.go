@@ -9,7 +9,6 @@ import (
 	"github.com/moldau/moldau/internal/config"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/humanize"
-	"github.com/moldau/moldau/internal/proto/staterecord"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -66,8 +65,7 @@ func (b *Broker) nodeUserNotes(im *metadata.Image) (notes []string) {
 		}
 		principal, _ := ownPrincipal(s, b.sasl.config, b.certs) // after an error, no user matches
 		user := strings.TrimPrefix(principal, "User:")
-		hasPassword := im.ScramCredential(user, staterecord.ScramSHA256) != nil ||
-			im.ScramCredential(user, staterecord.ScramSHA512) != nil
+		hasPassword := im.HasScramUser(user)
 		if hasPassword {
 			notes = append(notes, fmt.Sprintf("the SCRAM user %q has the name of a node's certificate, so its "+
 				"password gives the permissions of that node; if you did not create it, run: "+

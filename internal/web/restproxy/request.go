@@ -159,7 +159,7 @@ func (rq *request) reserveTotal(bytes int) error {
 func (rq *request) freeMemory() { _ = rq.reserveTotal(0) } // only growth can fail
 
 // checkLogin fails if the password has changed, the user was deleted or the token has expired since the
-// request began. The brokers do not notice that, because the Kafka connections have logged in already.
+// request began. The brokers notice only a deletion, because the Kafka connections have logged in already.
 func (rq *request) checkLogin() error {
 	isValid, err := rq.proxy.opt.IsLoginValid(rq.r)
 	if err != nil {

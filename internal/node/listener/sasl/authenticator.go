@@ -4,7 +4,8 @@
 // An [Authenticator] belongs to one listener and creates a session for each connection. The server
 // shows every request to the session first. Until the client has logged in, the session lets only
 // ApiVersions through, and it handles SaslHandshake and SaslAuthenticate itself. It closes the
-// connection at the first request after the login has expired (KIP-368).
+// connection at the first request after the login has expired (KIP-368). The deletion of a stored user
+// closes its connections too.
 //
 // Users come from the static config or from the cluster metadata. A static user can log in before
 // the metadata is loaded, which is how nodes authenticate to each other while they form a cluster
@@ -56,6 +57,7 @@ type Authenticator struct {
 	opt        Options
 	enabled    atomic.Pointer[Mechanisms]
 	remembered rememberedLogins // caches successful logins, by a salted hash of the credentials
+	sessions   userSessions
 	Counters
 }
 
@@ -103,6 +105,7 @@ type stepResult struct {
 	expiry    time.Time
 	groups    *access.Groups // that an OAuth token lists
 	tokenID   string         // of the delegation token that the client has used, or ""
+	isStored  bool           // the client has proved a password in the cluster metadata
 	// isNodeLogin is true if the client has used the static login in sasl.jaas.config, which only
 	// nodes may use.
 	isNodeLogin bool

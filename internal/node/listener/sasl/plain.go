@@ -96,6 +96,7 @@ func (p *plain) verify(ctx context.Context, password string, result *stepResult)
 	stored := p.storedCredentials(im, user)
 	switch {
 	case len(stored) > 0 || !matchesStatic:
+		result.isStored = true
 		return p.verifyStored(ctx, stored, user, password)
 	case IsRevoked(im, user, password):
 		return errBadCredentials

@@ -200,6 +200,7 @@ func (e *scramExchange) step(ctx context.Context, token []byte) (stepResult, err
 	} else if !e.isValidIn(im) {
 		return result, errBadCredentials
 	}
+	result.isStored = e.stored != nil
 	result.isNodeLogin = e.stored == nil && result.user == e.m.nodeUser
 	if result.isNodeLogin && !e.from.claimsToBeNode {
 		return result, errOnlyForNodes

@@ -47,8 +47,9 @@ type session struct {
 	// confirm checks a login from before the metadata was current. It is nil if no such check is
 	// pending.
 	confirm     func(*metadata.Image) bool
-	tokenID     string // of the delegation token that it has used, or ""
-	isNodeLogin bool   // it has used the static login that only nodes may use
+	tokenID     string      // of the delegation token that it has used, or ""
+	isNodeLogin bool        // it has used the static login that only nodes may use
+	ofUser      *sessionSet // nil unless it has used a stored password
 }
 
 // ExpectsRawToken implements server.Session. It reports whether the next frame is a bare SASL
@@ -60,6 +61,8 @@ func (s *session) ExpectsRawToken() bool { return s.exchange != nil && s.raw }
 // node's, and its login then does not expire.
 func (s *session) Intercept(c *server.Call) (p server.Pending, handled bool) {
 	switch {
+	case s.ofUser != nil && s.ofUser.isDeleted.Load():
+		return server.CloseConnection(userDeletedError(s.user)), true
 	case s.exchange != nil && c.Key == wire.SaslAuthenticate:
 		return s.authenticate(c), true
 	case s.exchange != nil:
@@ -239,6 +242,9 @@ func (s *session) login(c *server.Call, result stepResult) (lifetime time.Durati
 		s.confirm = func(*metadata.Image) bool { return true } // only the settings can be outdated
 	}
 	s.isNodeLogin = result.isNodeLogin
+	if result.isStored && s.ofUser == nil {
+		s.watchUser(c)
+	}
 	lifetime = s.enabled.byName[s.mechanism].sessionMax
 	if lifetime > 0 {
 		s.expiry = now.Add(lifetime)

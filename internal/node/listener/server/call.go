@@ -114,6 +114,14 @@ func (c *Call) OnClose(f func()) {
 	c.conn.onClose[c.Key] = f
 }
 
+// Closer returns a function with which any goroutine can close the connection. Its cause is logged.
+func (c *Call) Closer() func(cause error) {
+	if c.conn == nil {
+		return func(error) {}
+	}
+	return c.conn.closeWithError
+}
+
 // AllowIdle lets the connection be idle for d from now on, even beyond connections.max.idle.ms.
 func (c *Call) AllowIdle(d time.Duration) {
 	if c.conn != nil {
