@@ -5,6 +5,7 @@
 name: moldau
 
 x-environment: &environment
+  MOLDAU_CONSOLE_LISTENER_NAME: INTERNAL # opens the console, without a login, to whoever reaches port 9644
   MOLDAU_CONTROLLER_QUORUM_VOTERS: 1@moldau-1:9093,2@moldau-2:9093,3@moldau-3:9093
   MOLDAU_CONTROLLER_LISTENER_NAMES: CONTROLLER
   MOLDAU_INTER_BROKER_LISTENER_NAME: INTERNAL

@@ -34,9 +34,10 @@ type Broker struct {
 
 	Authorization Authorization
 	// Security has an entry for each of Listeners and ControllerListenerNames, by name.
-	Security     map[string]Security
-	HTTPSecurity Security // PLAINTEXT or SSL
-	HTTPAPIs     HTTPAPIs // the schema registry, and producing and consuming over HTTP
+	Security               map[string]Security
+	HTTPSecurity           Security // PLAINTEXT or SSL
+	hasDefaultHTTPProtocol bool
+	HTTPAPIs               HTTPAPIs // the schema registry, and producing and consuming over HTTP
 	// UnauthenticatedRequestMaxBytes is the maximum size of a request before a SASL login.
 	UnauthenticatedRequestMaxBytes int32
 

@@ -21,7 +21,7 @@ func TestConsoleListener(t *testing.T) {
 		two + "A:SSL,B:SSL moldau.console.listener.name=b" + mutual: "B",
 
 		"authorizer.class.name=" + StandardAuthorizer:            "no listener on which users can log in",
-		"moldau.http.listener=:9644":                             "accepts only local clients",
+		"moldau.http.listener=:9644":                             "PLAINTEXT",
 		"moldau.http.listener=:9644 listeners=PLAINTEXT://:9092": "PLAINTEXT",
 		"moldau.console.listener.name=other":                     "is not among",
 		"moldau.http.allowed.hosts=example.com:443":              "without scheme and port",
@@ -41,6 +41,37 @@ func TestConsoleListener(t *testing.T) {
 		if (isReason && (!strings.Contains(reason, want) || b.Console.Listener != "")) ||
 			(!isReason && b.Console.Listener != want) {
 			t.Errorf("%s: got the listener %q and %q, want %q", settings, b.Console.Listener, reason, want)
+		}
+	}
+}
+
+func TestConsoleOnTheNetwork(t *testing.T) {
+	const open = "moldau.http.listener=:9644 "
+	const secured = "listeners=SASL_SSL://:1 inter.broker.listener.name=SASL_SSL "
+	const two = open + "inter.broker.listener.name=SSL listeners=SSL://:1,"
+	for settings, want := range map[string]string{
+		"listeners=PLAINTEXT://:1":               "",
+		open:                                     "has no login",
+		open + "listeners=PLAINTEXT://:1":        consoleListenerKey + "=PLAINTEXT",
+		open + consoleListenerKey + "=PLAINTEXT": "",
+
+		secured:        "",
+		open + secured: httpProtocolKey,
+		open + secured + consoleListenerKey + "=SASL_SSL": httpProtocolKey,
+		open + secured + httpProtocolKey + "=SSL":         "",
+		open + secured + httpProtocolKey + "=PLAINTEXT":   "",
+
+		two + "SASL_PLAINTEXT://:2":          "",
+		two + "SASL_PLAINTEXT://127.0.0.1:2": httpProtocolKey,
+	} {
+		static := map[string]string{}
+		for setting := range strings.FieldsSeq(settings) {
+			key, value, _ := strings.Cut(setting, "=")
+			static[key] = value
+		}
+		b, err := ResolveBroker(static)
+		if got := b.Console.OnlyLocal; err != nil || !strings.Contains(got, want) || (got == "") != (want == "") {
+			t.Errorf("%s: got %q and %v, want %q", settings, got, err, want)
 		}
 	}
 }

@@ -11,7 +11,13 @@ const (
 	RESTListenerKey     = "moldau.rest.listener"
 )
 
-const loginListenerKey = "moldau.http.login.listener.name"
+const (
+	loginListenerKey = "moldau.http.login.listener.name"
+	httpProtocolKey  = "moldau.http.security.protocol"
+)
+
+// PlainTextPasswordsRemedy tells an operator what to do if ExposesPasswords is true.
+const PlainTextPasswordsRemedy = "set " + httpProtocolKey + "=SSL, or set it to PLAINTEXT if a proxy provides TLS"
 
 // HTTPAPIs holds the settings of the schema registry and of the HTTP access to records. Both use the TLS
 // settings of the HTTP listener.
@@ -56,7 +62,26 @@ func (r *reader) readHTTPAPIs(b *Broker) {
 		r.fail("%s needs a SASL listener that does not require client certificates, because it connects to the "+
 			"brokers with the password or token of each user", RESTListenerKey)
 	}
+	for _, api := range [][2]string{{RegistryListenerKey, a.RegistryListener}, {RESTListenerKey, a.RESTListener}} {
+		if key, address := api[0], api[1]; address != "" && b.ExposesPasswords(address, a.Listener) {
+			r.fail("%s=%s would take passwords from the network in plain text, although Kafka clients need TLS; %s",
+				key, address, PlainTextPasswordsRemedy)
+		}
+	}
 	b.HTTPAPIs = a
+}
+
+// ExposesPasswords reports whether an HTTP port at address would take the logins of a Kafka listener
+// from the network in plain text, although the Kafka ports would not and the operator has not asked
+// for it.
+func (b *Broker) ExposesPasswords(address, listener string) bool {
+	if !b.hasDefaultHTTPProtocol || IsLoopbackAddress(address) || !b.Security[listener].UsesSASL() {
+		return false
+	}
+	usesTLS := func(l Listener) bool { return b.Security[l.Name].UsesTLS() }
+	isPlainOnNetwork := func(l Listener) bool { return !usesTLS(l) && !isLoopback(l.Host) }
+	networkNeedsTLS := slices.ContainsFunc(b.Listeners, usesTLS) && !slices.ContainsFunc(b.Listeners, isPlainOnNetwork)
+	return b.Security[listener].UsesTLS() || networkNeedsTLS
 }
 
 // chooseLoginListener returns the default of HTTPAPIs.Listener. That is a listener that accepts

@@ -10,6 +10,7 @@ func TestLoginListenerOfHTTPAPIs(t *testing.T) {
 	const local = RegistryListenerKey + "=127.0.0.1:8081 "
 	const two = local + "listeners=A://:1,B://:2 inter.broker.listener.name=B listener.security.protocol.map="
 	const mutual = two + "A:SSL,B:SSL listener.name.a.ssl.client.auth=required "
+	const secured = " listeners=SASL_SSL://:1 inter.broker.listener.name=SASL_SSL "
 	for _, c := range []struct{ settings, listener, err string }{
 		{settings: local, listener: "PLAINTEXT"},
 		{settings: two + "A:SASL_SSL,B:PLAINTEXT", listener: "A"},
@@ -20,6 +21,10 @@ func TestLoginListenerOfHTTPAPIs(t *testing.T) {
 		{settings: local + loginListenerKey + "=other", err: "is not among"},
 		{settings: RESTListenerKey + "=:8082", err: "accepts only local clients"},
 		{settings: RESTListenerKey + "=:8082 listeners=PLAINTEXT://:9092", listener: "PLAINTEXT"},
+		{settings: RESTListenerKey + "=:8082" + secured, err: httpProtocolKey},
+		{settings: RegistryListenerKey + "=:8081" + secured, err: httpProtocolKey},
+		{settings: RESTListenerKey + "=:8082" + secured + httpProtocolKey + "=PLAINTEXT", listener: "SASL_SSL"},
+		{settings: RESTListenerKey + "=:8082" + secured + httpProtocolKey + "=SSL", listener: "SASL_SSL"},
 	} {
 		static := map[string]string{}
 		for setting := range strings.FieldsSeq(c.settings) {

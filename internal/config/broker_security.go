@@ -144,7 +144,8 @@ func (r *reader) readSecurity(b *Broker) {
 			b.Security[name] = r.security(name, r.protocolOf(name, b.ControllerListenerNames))
 		}
 	}
-	b.HTTPSecurity = r.security(httpListenerName, r.get("moldau.http.security.protocol"))
+	b.HTTPSecurity = r.security(httpListenerName, r.get(httpProtocolKey))
+	b.hasDefaultHTTPProtocol = !r.isSet(httpProtocolKey)
 	// Health probes have no certificate, so only the HTTP listener's own key can require one.
 	if b.HTTPSecurity.UsesTLS() && !r.isSet(prefixOf(httpListenerName)+"ssl.client.auth") {
 		b.HTTPSecurity.TLS.ClientAuth = ClientAuthRequested

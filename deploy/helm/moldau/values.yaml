@@ -131,9 +131,11 @@ serviceMonitor:
 
 # Admits only the release's own pods to port 9093. The lists hold NetworkPolicy peers.
 networkPolicy:
-  enabled: false
+  # If this is not set, a new release gets the policy, and the upgrade of one without it fails.
+  enabled: null
   clients: [{podSelector: {}}] # ports 9092, 8081 and 8082; by default the pods of this namespace
-  monitoring: [] # port 9644: metrics and the web console
+  # Port 9644: metrics and the web console. If neither this nor enabled is set, all pods may scrape.
+  monitoring: null
   administrators: [] # port 9093
   external: [] # port 9094; everybody if empty
   # Admits outgoing connections only to the release's pods, DNS, the Kubernetes API and extraEgress.

@@ -105,7 +105,7 @@ func (b *Broker) startConsole(newConsole func(ConsoleOptions) (Console, error)) 
 	if b.http != nil {
 		// The console has its own login form. A certificate only identifies the connection to prelogin.
 		login := httpserver.Login{Certificate: true, Anonymous: true}
-		b.http.SetDefault(httpserver.Route{Handler: console, Login: login})
+		b.http.SetDefault(httpserver.Route{Handler: console, Login: login, Refusal: refuseOtherMachines(c.OnlyLocal)})
 	}
 	b.onStop(console.Close)
 	return nil

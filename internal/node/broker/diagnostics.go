@@ -137,8 +137,14 @@ func (b *Broker) diagnosticsRoute() httpserver.Route {
 			pages.ServeHTTP(w, r)
 		}
 	}
+	onlyLocal := ""
+	if b.config.ExposesPasswords(b.config.HTTPListener, b.config.PasswordListener()) {
+		onlyLocal = "/debug/ takes no password from the network in plain text; use 'moldau debug' without --http, or " +
+			config.PlainTextPasswordsRemedy
+	}
 	return httpserver.Route{
 		Handler:      http.HandlerFunc(serve),
+		Refusal:      refuseOtherMachines(onlyLocal),
 		Login:        b.diagnosticsLogin(),
 		WriteTimeout: diagnostics.WriteTimeout,
 	}

@@ -54,6 +54,20 @@ func (b *Broker) serveStatusPage(w http.ResponseWriter, r *http.Request) {
 	(*b.statusPages.Load()).ServeHTTP(w, r)
 }
 
+// refuseOtherMachines returns a Route.Refusal that gives clients on other machines a reason, or nil if
+// that is empty.
+func refuseOtherMachines(reason string) func(*http.Request) string {
+	if reason == "" {
+		return nil
+	}
+	return func(r *http.Request) string {
+		if diagnostics.IsFromThisMachine(r) {
+			return ""
+		}
+		return reason
+	}
+}
+
 // httpTLS returns the source of the HTTP listener's TLS settings, or nil if it has no TLS.
 func (b *Broker) httpTLS() func() httpserver.TLSContext {
 	current := b.certs.Source(certs.HTTP)

@@ -81,6 +81,12 @@ func TestChartRejectsMistakes(t *testing.T) {
 	}
 }
 
+func TestChartUpgradeMustChooseANetworkPolicy(t *testing.T) {
+	if out, err := template(t, "", "--is-upgrade"); err == nil || !strings.Contains(out, "set networkPolicy.enabled") {
+		t.Errorf("%v\n%.400s", err, out)
+	}
+}
+
 func TestChartRejectsReleaseNamesThatNoServiceMayHave(t *testing.T) {
 	for _, release := range []string{"kafka.prod", "1st"} {
 		out, err := template(t, "", "--name-template", release)
@@ -138,6 +144,13 @@ func TestChartRendersValues(t *testing.T) {
 		{values: "storage: {className: '-'}", want: `storageClassName: ""`},
 		{values: "networkPolicy: {enabled: true, clients: []}", unwanted: "{port: 9092}"},
 		{values: "networkPolicy: {enabled: true}", want: "[Ingress]", unwanted: "egress"},
+		{want: "- {port: 9092}\n      from:\n        - podSelector: {}\n"},
+		{want: "[{port: 9644}]\n      from:\n        - namespaceSelector: {}\n"},
+		{values: "networkPolicy: {enabled: true}", unwanted: "[{port: 9644}]"},
+		{values: "networkPolicy: {monitoring: []}", want: "NetworkPolicy", unwanted: "[{port: 9644}]"},
+		{values: "config: {moldau.console.listener.name: CLIENT}", want: "NetworkPolicy", unwanted: "[{port: 9644}]"},
+		{values: "networkPolicy: {enabled: false}", flags: "--is-upgrade", unwanted: "NetworkPolicy"},
+		{values: "networkPolicy: {enabled: true}", flags: "--is-upgrade", want: "NetworkPolicy"},
 		{values: egress, want: "{port: 6443}"},
 		{values: egress, want: `helm.sh/hook-weight: "-1"`},
 		{values: egress, flags: "--set rack.enabled=false", want: "{port: 53,", unwanted: "6443"},

@@ -27,7 +27,12 @@
 {{- if and .Values.serviceMonitor.enabled $isSecured (not .Values.serviceMonitor.secretName) }}
 {{- fail "set serviceMonitor.secretName: the metrics of a secured cluster need a client certificate" }}
 {{- end }}
-{{- with .Values.networkPolicy }}
+{{- if and .Release.IsUpgrade (kindIs "invalid" .Values.networkPolicy.enabled) }}
+{{- if not (lookup "networking.k8s.io/v1" "NetworkPolicy" .Release.Namespace $name) }}
+{{- fail "set networkPolicy.enabled: true admits only the pods of this namespace, and those that you list in networkPolicy.clients and networkPolicy.monitoring; false goes on admitting every pod" }}
+{{- end }}
+{{- end }}
+{{- with include "moldau.networkPolicy" . | fromJson }}
 {{- if and .enabled $.Values.serviceMonitor.enabled (not .monitoring) }}
 {{- fail "add Prometheus to networkPolicy.monitoring: the policy would block the scrapes of the ServiceMonitor" }}
 {{- end }}

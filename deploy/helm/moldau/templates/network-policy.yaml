@@ -10,7 +10,23 @@
     - {port: 5353, protocol: TCP}
 {{- end }}
 
-{{- with .Values.networkPolicy }}
+{{/*
+The values of networkPolicy with their defaults, as JSON. Scrapes are admitted by default only while the
+port gives no more than metrics without a login.
+*/}}
+{{- define "moldau.networkPolicy" -}}
+{{- $policy := deepCopy .Values.networkPolicy }}
+{{- if kindIs "invalid" $policy.enabled }}
+{{- $_ := set $policy "enabled" true }}
+{{- $opensConsole := hasKey (include "moldau.config" . | fromJson) "moldau.console.listener.name" }}
+{{- if and (kindIs "invalid" $policy.monitoring) (or .Values.security.secretName (not $opensConsole)) }}
+{{- $_ := set $policy "monitoring" (list (dict "namespaceSelector" dict)) }}
+{{- end }}
+{{- end }}
+{{- toJson $policy }}
+{{- end }}
+
+{{- with include "moldau.networkPolicy" . | fromJson }}
 {{- if .enabled }}
 # The kubelet's probes and port forwarding need no rule.
 apiVersion: networking.k8s.io/v1

@@ -59,6 +59,9 @@ type TLSContext interface {
 type Route struct {
 	Handler http.Handler
 	Login   Login
+	// Refusal returns why a request is forbidden whatever its credentials, which are then not checked or
+	// asked for. It returns "" for other requests, and may be nil.
+	Refusal func(*http.Request) string
 	// ReadTimeout limits the time for the request body, and WriteTimeout the time until the end of the
 	// response. Both count from the call of Handler. Zero keeps the default, which is 15 seconds for the
 	// whole request, and 30 seconds from its header to the end of the response.
@@ -150,6 +153,12 @@ func (s *Server) serveRequest(w http.ResponseWriter, r *http.Request) {
 	defer s.recoverHandler(response, r)
 	w = response
 	route := s.routeOf(r.URL.Path)
+	if route.Refusal != nil {
+		if reason := route.Refusal(r); reason != "" {
+			http.Error(w, reason, http.StatusForbidden)
+			return
+		}
+	}
 	client, err := s.authenticate(r, route.Login)
 	if err != nil {
 		route.Login.reject(w, err)

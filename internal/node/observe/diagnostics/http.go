@@ -104,13 +104,19 @@ func contentType(d wire.Diagnostic) string {
 	return "text/plain; charset=utf-8"
 }
 
-// IsLocal reports whether a request comes from a user of this machine. A request does not if a proxy on
-// this machine says that it has forwarded it, or if a web page has made the user's browser send it.
+// IsLocal reports whether a request comes from a user of this machine. It does not if a web page has made
+// the user's browser send it.
 func IsLocal(r *http.Request) bool {
+	isFromOtherSite := strings.HasSuffix(r.Header.Get("Sec-Fetch-Site"), "-site")           // same-site or cross-site
+	mayBeRebound := !hostname.IsAllowed(hostname.FromHeader(r.Host), []string{"localhost"}) // DNS rebinding
+	return IsFromThisMachine(r) && !isFromOtherSite && !mayBeRebound
+}
+
+// IsFromThisMachine reports whether a request comes from a loopback address, and no proxy there says that
+// it has forwarded it.
+func IsFromThisMachine(r *http.Request) bool {
 	client, _, _ := net.SplitHostPort(r.RemoteAddr) // net/http has formatted it
 	isSet := func(header string) bool { return r.Header.Get(header) != "" }
 	isForwarded := slices.ContainsFunc([]string{"Forwarded", "X-Forwarded-For", "X-Forwarded-Proto", "Via"}, isSet)
-	isFromOtherSite := strings.HasSuffix(r.Header.Get("Sec-Fetch-Site"), "-site")           // same-site or cross-site
-	mayBeRebound := !hostname.IsAllowed(hostname.FromHeader(r.Host), []string{"localhost"}) // DNS rebinding
-	return net.ParseIP(client).IsLoopback() && !isForwarded && !isFromOtherSite && !mayBeRebound
+	return net.ParseIP(client).IsLoopback() && !isForwarded
 }
