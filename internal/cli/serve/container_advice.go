@@ -8,7 +8,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -86,54 +85,6 @@ func warnAboutContainer(c *command.CLI, logger *slog.Logger, settings config.Bro
 	if settings.IsBroker() && !slices.ContainsFunc(settings.Listeners, isReachable) {
 		logger.Warn(unreachableInContainer + ", such as KAFKA_LISTENERS=PLAINTEXT://:9092")
 	}
-	warnAboutTemporaryVolumes(logger, settings.DataDirs())
-}
-
-// warnAboutTemporaryVolumes warns about the log directories that a new container would not find again.
-func warnAboutTemporaryVolumes(logger *slog.Logger, logDirs []string) {
-	mounts, err := os.ReadFile("/proc/self/mountinfo")
-	if err != nil {
-		return // it exists only on Linux
-	}
-	for _, dir := range logDirs {
-		if storage := temporaryStorageOf(string(mounts), absolutePath(dir)); storage != "" {
-			logger.Warn("the data ends with this container; to keep it, mount a named volume or a persistent "+
-				"volume at the log directory or above it, as in 'docker run -v moldau:/var/lib/moldau'",
-				"directory", dir, "stored_in", storage)
-		}
-	}
-}
-
-// temporaryStorageOf describes the storage of an absolute path if it does not outlive the container,
-// and otherwise returns "". mounts has the format of /proc/self/mountinfo.
-func temporaryStorageOf(mounts, path string) string {
-	const sourceField, mountPointField = 3, 4
-	var source, mountPoint, fileSystem string
-	for line := range strings.Lines(mounts) {
-		mount, driver, _ := strings.Cut(line, " - ")
-		fields := strings.Fields(mount)
-		if len(fields) <= mountPointField {
-			continue
-		}
-		point := strings.ReplaceAll(fields[mountPointField], `\040`, " ") // the file escapes spaces
-		if isWithin(path, point) && len(point) >= len(mountPoint) {       // the innermost and latest mount applies
-			source = fields[sourceField]
-			mountPoint = point
-			fileSystem, _, _ = strings.Cut(driver, " ")
-		}
-	}
-	anonymousVolume := regexp.MustCompile(`/volumes/[0-9a-f]{64}/_data$`)
-	switch {
-	case fileSystem == "tmpfs":
-		return "memory"
-	case mountPoint == "/" && strings.Contains(fileSystem, "overlay"):
-		return "the container's own file system"
-	case anonymousVolume.MatchString(source):
-		return "an anonymous volume"
-	case strings.Contains(source, "/kubernetes.io~empty-dir/"):
-		return "an emptyDir volume"
-	}
-	return ""
 }
 
 // absolutePath returns path unchanged if the working directory is unknown.

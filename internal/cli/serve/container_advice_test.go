@@ -3,7 +3,9 @@ package serve
 import (
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
+	"runtime"
 	"strings"
 	"syscall"
 	"testing"
@@ -52,7 +54,7 @@ func TestTemporaryStorage(t *testing.T) {
 		"/empty/data":           "an emptyDir volume",
 		"/my disk/data":         "",
 	} {
-		if got := temporaryStorageOf(mounts, path); got != want {
+		if got := parseMounts(mounts).of(path).temporary; got != want {
 			t.Errorf("%s is in %q, want %q", path, got, want)
 		}
 	}
@@ -86,6 +88,40 @@ func TestImageKeepsItsPortForOneAdvertisedListener(t *testing.T) {
 		resolved, err := config.ResolveBroker(settings.Static())
 		if got := imageAddress(settings, c.file, resolved.Listeners); got != c.want || err != nil {
 			t.Errorf("%s: got %q and error %v, want %q", c.environ, got, err, c.want)
+		}
+	}
+}
+
+func TestUnusedVolumeIsRefused(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("the paths are those of Linux")
+	}
+	const (
+		named    = "/var/lib/docker/volumes/kafka/_data"
+		emptyDir = "/var/lib/kubelet/pods/1/volumes/kubernetes.io~empty-dir/data"
+		imageDir = "/var/lib/moldau/data"
+	)
+	anonymous := "/var/lib/docker/volumes/" + strings.Repeat("0f", 32) + "/_data"
+	for _, c := range []struct{ source, point, logDir, want string }{
+		{named, "/var/lib/kafka/data", imageDir, "KAFKA_LOG_DIRS=/var/lib/kafka/data,"},
+		{named, "/bitnami", imageDir, "KAFKA_LOG_DIRS=/bitnami/kafka/data,"},
+		{named, "/tmp/kraft-combined-logs", imageDir, "KAFKA_LOG_DIRS=/tmp/kraft-combined-logs,"},
+		{named, "/var/lib/kafka/data", "/tmp/kraft-combined-logs", "KAFKA_LOG_DIRS=/var/lib/kafka/data,"},
+		{named, "/var/lib/moldau", "/var/lib/kafka/data", "KAFKA_LOG_DIRS=/var/lib/moldau/data,"},
+		{emptyDir, "/var/lib/kafka", imageDir, "KAFKA_LOG_DIRS=/var/lib/kafka/data,"},
+
+		{named, "/var/lib/kafka/data", "/var/lib/kafka/data", ""},
+		{named, "/var/lib/moldau", imageDir, ""},
+		{emptyDir, "/var/lib/moldau", imageDir, ""},
+		{anonymous, "/var/lib/kafka/data", imageDir, ""},
+		{named, "/etc/kafka/secrets", imageDir, ""},
+	} {
+		ms := parseMounts("1 0 0:1 / / rw - overlay overlay rw\n" +
+			"2 1 8:1 " + anonymous + " /var/lib/moldau rw - ext4 /dev/sda rw\n" +
+			"3 1 8:1 " + c.source + " " + c.point + " rw - ext4 /dev/sda rw\n")
+		err := ms.check(slog.New(slog.DiscardHandler), []string{c.logDir})
+		if (err == nil) != (c.want == "") || (err != nil && !strings.Contains(hintOf(err), c.want)) {
+			t.Errorf("%+v: got %v", c, err)
 		}
 	}
 }

@@ -106,6 +106,9 @@ func serve(
 		logger.Warn(w)
 	}
 	warnAboutContainer(c, logger, resolved)
+	if err := checkVolumes(c, logger, resolved.DataDirs()); err != nil {
+		return err
+	}
 	// Unless GOGC is set, this keeps adapting the frequency of garbage collection to the heap.
 	tuneGC(ctx, c)
 	err = RunWithStartupFile(ctx, c, broker.Options{

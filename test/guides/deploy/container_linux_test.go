@@ -100,10 +100,9 @@ func TestContainerVolumes(t *testing.T) {
 	m := newMachine(t)
 	const warning = "the data ends with this container"
 	for name, options := range map[string]string{
-		"none":      "",
-		"elsewhere": "-v elsewhere:/var/lib/kafka/data",
-		"memory":    "--tmpfs /var/lib/moldau:uid=65532",
-		"layer":     "-e KAFKA_LOG_DIRS=/tmp/kraft-combined-logs",
+		"none":   "",
+		"memory": "--tmpfs /var/lib/moldau:uid=65532",
+		"layer":  "-e KAFKA_LOG_DIRS=/tmp/kraft-combined-logs",
 	} {
 		m.startContainer(name, options)
 		m.run("docker logs "+name, warning)
@@ -121,6 +120,7 @@ func TestContainerVolumes(t *testing.T) {
 		m.run("! docker logs " + name + " 2>&1 | grep -e '" + warning + "' -e level=ERROR")
 	}
 	const run = "timeout 1m docker run --rm "
+	m.fail(run+"-v elsewhere:/var/lib/kafka/data moldau", "KAFKA_LOG_DIRS=/var/lib/kafka/data")
 	m.fail(run+"-v $PWD/root-owned:/var/lib/moldau moldau", "permission denied", "chown -R 65532:65532")
 	m.fail(run+"-v named:/var/lib/moldau moldau", "is in use")
 	m.run("docker stop named")
