@@ -77,8 +77,7 @@ var networkKeys = []keyDef{
 		"Whether a broker serves the web console at / of its HTTP listener."},
 	{"moldau.console.listener.name", TypeString, "", anyValue, static, implemented,
 		"Listener to which the web console connects; " +
-			"by default one with SASL if there is any, because without SASL there is no login. " +
-			"A console without a login serves other machines only if this is set."},
+			"by default one with SASL, and a console without a login serves other machines only if this is set."},
 	{"moldau.console.oidc.audience", TypeString, "", anyValue, static, implemented,
 		"Value of the parameter audience in a single sign-on, for a provider that needs it, such as Auth0."},
 	{"moldau.console.oidc.client.id", TypeString, "", anyValue, static, implemented,
@@ -116,8 +115,8 @@ var networkKeys = []keyDef{
 		"Listener whose logins the schema registry and the HTTP access accept; by default one with SASL if there " +
 			"is any."},
 	{"moldau.http.security.protocol", TypeString, "PLAINTEXT", oneOf("PLAINTEXT", "SSL"), static, implemented,
-		"Whether all HTTP ports use TLS; the prefix listener.name.http. gives them ssl.* settings of their own. " +
-			"Where Kafka clients need TLS, these ports take passwords from the network only if this is set."},
+		"Whether all HTTP ports use TLS, with ssl.* or listener.name.http.ssl.*; " +
+			"beside TLS listeners, they take no passwords from the network until it is set."},
 	{"moldau.log.format", TypeString, "text", oneOfFold("text", "json"), static, implemented,
 		"Format of the broker's log messages."},
 	{"moldau.log.level", TypeString, "info", oneOfFold("debug", "info", "warn", "error"), static, implemented,

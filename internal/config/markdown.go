@@ -51,7 +51,7 @@ func essentialSections() []essentialSection {
 			{"log.retention.hours", "Set how long topics without their own `retention.ms` keep records."},
 		}},
 		{"Built-in services", ScopeBroker, []essentialKey{
-			{"moldau.http.listener", "Set `:9644` to reach metrics and probes from other machines, and the console if it has a login."},
+			{"moldau.http.listener", "Set `:9644` to serve metrics, probes and a console with logins to the network."},
 			{"moldau.schema.registry.listener", "Set `:8081` to serve the schema registry."},
 			{"moldau.rest.listener", "Set `:8082` to produce and consume over HTTP."},
 			{"moldau.remote.storage.url", "Name a bucket with `s3://`, `gs://` or `abfss://` to allow tiered topics."},

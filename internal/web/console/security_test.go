@@ -24,9 +24,8 @@ func writeFile(t *testing.T, content []byte) string {
 	return path
 }
 
-// TestNodeCertificateIsNotUsed connects to a listener that asks for a certificate. The node's is that of
-// a super user.
-func TestNodeCertificateIsNotUsed(t *testing.T) {
+func newCertificates(t *testing.T) (ca, node *pki.Certificate) {
+	t.Helper()
 	r := pki.Request{
 		Name:      "node",
 		Hosts:     []string{"127.0.0.1"},
@@ -35,8 +34,15 @@ func TestNodeCertificateIsNotUsed(t *testing.T) {
 	}
 	ca, err := pki.NewCA(pki.Request{Name: "ca", NotBefore: r.NotBefore, NotAfter: r.NotAfter})
 	must(t, err)
-	node, err := ca.Issue(r)
+	node, err = ca.Issue(r)
 	must(t, err)
+	return ca, node
+}
+
+// TestNodeCertificateIsNotUsed connects to a listener that asks for a certificate. The node's is that of
+// a super user.
+func TestNodeCertificateIsNotUsed(t *testing.T) {
+	ca, node := newCertificates(t)
 	tls := []string{
 		"listeners=SSL://127.0.0.1:0", "inter.broker.listener.name=SSL", "ssl.keystore.type=PEM",
 		"ssl.keystore.location=" + writeFile(t, node.KeyStore()),
@@ -48,6 +54,44 @@ func TestNodeCertificateIsNotUsed(t *testing.T) {
 	b.expect(403, "POST /api/topic/create", `{"name":"t"}`)
 
 	startBroker(t, tls...).expect(200, "GET /api/topics", "") // without a trust store
+}
+
+// forwarded makes a request count as one from another machine.
+func forwarded() []string { return []string{"X-Forwarded-For", "192.0.2.1"} }
+
+func TestPortForMetricsHasNoOpenConsole(t *testing.T) {
+	b := startBroker(t, "moldau.http.listener=:0")
+	b.expect(200, "GET /api/topics", "")
+	b.expect(200, "GET /metrics", "", forwarded()...)
+	b.expect(200, "GET /readyz", "", forwarded()...)
+	b.expect(403, "POST /api/topic/create", `{"name":"t"}`, forwarded()...)
+	if text, _ := b.expect(403, "GET /", "", forwarded()...); !strings.Contains(text, "moldau.console.listener.name") {
+		t.Errorf("the page does not name the remedy: %s", text)
+	}
+
+	b = startBroker(t, "moldau.http.listener=:0", "moldau.console.listener.name=PLAINTEXT")
+	b.expect(200, "GET /api/topics", "", forwarded()...)
+}
+
+func TestNoPasswordInPlainTextBesideTLS(t *testing.T) {
+	configs := []string{
+		"moldau.http.listener=:0", "listeners=PLAINTEXT://127.0.0.1:0,SASL_SSL://127.0.0.1:0",
+		"sasl.enabled.mechanisms=SCRAM-SHA-512", "ssl.keystore.type=PEM",
+	}
+	_, node := newCertificates(t)
+	configs = append(configs, "ssl.keystore.location="+writeFile(t, node.KeyStore()))
+	const login = `{"mechanism":"SCRAM-SHA-512","username":"alice","password":"wrong"}`
+	withPassword := append(forwarded(), "Authorization", "Basic YTpi")
+
+	b := startBroker(t, configs...)
+	b.expect(401, "POST /api/login", login)
+	b.expect(403, "POST /api/login", login, forwarded()...)
+	b.expect(403, "GET /debug/", "", withPassword...)
+	b.expect(200, "GET /metrics", "", forwarded()...)
+
+	b = startBroker(t, append(configs, "moldau.http.security.protocol=PLAINTEXT")...)
+	b.expect(401, "POST /api/login", login, forwarded()...)
+	b.expect(401, "GET /debug/", "", withPassword...)
 }
 
 func TestTokenLogin(t *testing.T) {
