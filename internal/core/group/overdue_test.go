@@ -51,8 +51,16 @@ func TestFirstCountIsATaggedField(t *testing.T) {
 				t.Errorf("with %d bytes of metadata, the encoding differs from that of kmsg", metadataBytes)
 			}
 			decoded, _, err := Decode(key, value)
-			if err != nil || decoded.(*OffsetCommitRecord).firstCount != 300 {
+			if err != nil || !slices.Equal(decoded.AppendValue(nil), value) {
 				t.Errorf("decoded %+v, %v", decoded, err)
+			}
+			if metadataBytes > 200 {
+				continue
+			}
+			for end := 1; end < len(value); end++ {
+				if _, count := cutFirstCount(slices.Clone(value[:end])); count != 0 {
+					t.Errorf("found a count in the first %d of %d bytes", end, len(value))
+				}
 			}
 		}
 	}

@@ -205,18 +205,7 @@ func (c *OffsetCommitRecord) AppendValue(dst []byte) []byte {
 		return dst
 	}
 	start := len(dst)
-	dst = c.Value.AppendTo(dst)
-	if c.firstCount == 0 || c.Value.Version < offsetValueVersion {
-		return dst
-	}
-	// kmsg would allocate a map for the tagged field of each commit. The number of tagged fields follows
-	// the version, offset, leader epoch, metadata and commit time, and this field is the last one.
-	metadataAt := start + 2 + 8 + 4
-	_, lengthBytes := binary.Uvarint(dst[metadataAt:])
-	dst[metadataAt+lengthBytes+len(c.Value.Metadata)+8]++
-	dst = binary.AppendUvarint(dst, firstCountTag)
-	dst = binary.AppendUvarint(dst, 2 /* bytes */)
-	return binary.BigEndian.AppendUint16(dst, uint16(c.firstCount))
+	return appendFirstCount(c.Value.AppendTo(dst), start, c.firstCount)
 }
 
 // Decode decodes a record of __consumer_offsets. It does not retain key or value.
@@ -272,18 +261,10 @@ func decodeOffsetCommit(key, value []byte) (Record, error) {
 		return c, nil
 	}
 	c.Value = new(kmsg.OffsetCommitValue)
-	if err := c.Value.ReadFrom(bytes.Clone(value)); err != nil { // its tags alias the input
+	value, c.firstCount = cutFirstCount(bytes.Clone(value)) // the decoded tags alias it
+	if err := c.Value.ReadFrom(value); err != nil {
 		return nil, fmt.Errorf("decode offset of group %q for %v: %w", c.ID, c.Partition, err)
 	}
-	var others kmsg.Tags
-	c.Value.UnknownTags.Each(func(tag uint32, field []byte) {
-		if tag == firstCountTag && len(field) == 2 {
-			c.firstCount = partitionCount(binary.BigEndian.Uint16(field))
-		} else {
-			others.Set(tag, field)
-		}
-	})
-	c.Value.UnknownTags = others
 	return c, nil
 }
 
