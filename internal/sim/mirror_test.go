@@ -228,7 +228,7 @@ func (m *mirrorSimulation) copyPartitions(b *broker) {
 		if _, stops := errors.AsType[*mirror.StopError](err); stops {
 			m.failf("%v has stopped: %v", r.Name, err)
 		}
-		if err == nil && !r.failOn(r.AppendMirrored(r.Epoch(), a.Runs), "copy to") {
+		if err == nil && !r.failOn(r.AppendMirrored(r.Epoch(), a.Runs, 0 /* written */), "copy to") {
 			c.lastContact = b.Now()
 		}
 	}

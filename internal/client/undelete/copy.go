@@ -222,6 +222,8 @@ func (j *job) copyPartitions(ctx context.Context) (partitions []*partitionCopy, 
 func (j *job) isExpired(ctx context.Context, timestamp moldau.Timestamp) bool {
 	configs, _ := j.cl.TopicConfigs(ctx, []string{j.As}, "cleanup.policy", "retention.ms") // only for advice
 	retentionMs, err := strconv.ParseInt(configs[j.As]["retention.ms"], 10, 64)
-	hasLimit := err == nil && retentionMs >= 0 && strings.Contains(configs[j.As]["cleanup.policy"], "delete")
+	policy := configs[j.As]["cleanup.policy"]
+	goesByTimestamps := strings.Contains(policy, "delete") && strings.Contains(policy, "compact")
+	hasLimit := err == nil && retentionMs >= 0 && goesByTimestamps
 	return hasLimit && time.Now().UnixMilli()-int64(timestamp) > retentionMs
 }

@@ -11,7 +11,6 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
-	"github.com/moldau/moldau/internal/proto/record"
 )
 
 // Config is a topic's config. A negative value means that there is no such limit.
@@ -27,6 +26,8 @@ type LocalSegment struct {
 	Bytes     int64
 	// Time is the largest timestamp, or the time of the last append if no record has a timestamp.
 	Time moldau.Timestamp
+	// RetainedFrom takes the place of Time for retention.ms if it is later; see record.RetainedFrom.
+	RetainedFrom moldau.Timestamp
 }
 
 // Log is the state of a tiered partition on its leader.
@@ -81,7 +82,7 @@ func (l *Log) RetentionStart(now time.Time, confirmed bool) moldau.Offset {
 	remaining := l.Remote.Bytes() + l.localBytes()
 	expire := func(s LocalSegment) bool {
 		remaining -= s.Bytes
-		byTime := confirmed && l.RetentionMs >= 0 && now.UnixMilli()-int64(s.Time) > l.RetentionMs
+		byTime := confirmed && l.RetentionMs >= 0 && now.UnixMilli()-int64(max(s.Time, s.RetainedFrom)) > l.RetentionMs
 		bySize := l.RetentionBytes >= 0 && remaining >= l.RetentionBytes
 		if !byTime && !bySize {
 			return false
@@ -104,7 +105,7 @@ func (l *Log) RetentionStart(now time.Time, confirmed bool) moldau.Offset {
 
 // RetentionTime returns the time from which retention.ms counts for s.
 func RetentionTime(s metadata.RemoteSegment) moldau.Timestamp {
-	return record.AgesFrom(s.MaxTimestamp, s.Modified)
+	return max(s.MaxTimestamp, s.Modified)
 }
 
 // localBytes returns the bytes that only the local log has.

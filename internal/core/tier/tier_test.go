@@ -17,7 +17,7 @@ func testLog() *Log {
 		Remote:        remoteLog(0, remoteSegment(0, t0+1000), remoteSegment(10, t0+2000)),
 		HighWatermark: 55,
 		LastStable:    55,
-		Sealed:        []LocalSegment{{20, 30, 100, t0 + 3000}, {30, 40, 100, t0 + 4000}, {40, 50, 100, t0 + 5000}},
+		Sealed:        []LocalSegment{{20, 30, 100, t0 + 3000, 0}, {30, 40, 100, t0 + 4000, 0}, {40, 50, 100, t0 + 5000, 0}},
 		ActiveBytes:   50,
 	}
 }

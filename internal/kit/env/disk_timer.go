@@ -214,6 +214,12 @@ func (t *DiskTimer) Rename(from, to string) error {
 	return t.FS.Rename(from, to)
 }
 
+// SetModTime implements FS.
+func (t *DiskTimer) SetModTime(name string, modified time.Time) error {
+	defer t.beginOnName(name).end()
+	return t.FS.SetModTime(name, modified)
+}
+
 // MkdirAll implements FS.
 func (t *DiskTimer) MkdirAll(dir string) error {
 	defer t.beginOnName(dir).end()

@@ -32,6 +32,8 @@ type FS interface {
 	// open file may be outdated; those of Stat are not.
 	ReadDir(dir string) ([]fs.DirEntry, error)
 	Stat(name string) (fs.FileInfo, error)
+	// SetModTime sets the modification time of a file. A crash may undo that.
+	SetModTime(name string, t time.Time) error
 	// SyncDir makes the entries of dir durable.
 	SyncDir(dir string) error
 	// Lock takes an exclusive lock on the named file, creating it if needed. It fails with

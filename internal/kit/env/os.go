@@ -5,6 +5,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"time"
 )
 
 const separator = string(os.PathSeparator)
@@ -41,6 +42,8 @@ func (ReadOnlyOS) Remove(name string) error         { return readOnlyError("remo
 func (ReadOnlyOS) RemoveAll(name string) error      { return readOnlyError("remove", name) }
 func (ReadOnlyOS) MkdirAll(dir string) error        { return readOnlyError("mkdir", dir) }
 
+func (ReadOnlyOS) SetModTime(name string, _ time.Time) error { return readOnlyError("chtimes", name) }
+
 // Lock locks an existing file. It returns fs.ErrNotExist instead of creating one.
 func (ReadOnlyOS) Lock(name string) (io.Closer, error) {
 	f, err := os.Open(name)
@@ -62,6 +65,8 @@ func (OS) RemoveAll(name string) error               { return os.RemoveAll(name)
 func (OS) MkdirAll(dir string) error                 { return os.MkdirAll(dir, 0o755) }
 func (OS) ReadDir(dir string) ([]fs.DirEntry, error) { return os.ReadDir(dir) }
 func (OS) Stat(name string) (fs.FileInfo, error)     { return os.Stat(name) }
+
+func (OS) SetModTime(name string, t time.Time) error { return os.Chtimes(name, time.Time{}, t) }
 
 func (OS) SyncDir(dir string) error { return syncDir(dir) }
 

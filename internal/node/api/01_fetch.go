@@ -119,6 +119,7 @@ type fetchOp struct {
 	// isUnauthorizedFollower is true if the caller claims to be a follower without permission. It
 	// counts as a consumer that may read nothing.
 	isUnauthorizedFollower bool
+	wantsWritten           bool // the caller is a mirror
 	metered                bool // the response is charged to a consumer_byte_rate
 
 	session fetchsession.Context
@@ -161,6 +162,7 @@ func (h *Handlers) newFetchOp(c *server.Call, req *wire.FetchRequest) *fetchOp {
 		clientID:     c.ClientID,
 		replica:      req.Replica,
 		replicaEpoch: req.ReplicaEpoch,
+		wantsWritten: req.WantsWritten,
 		reader: logreader.Fetch{
 			Broker:        &h.reads,
 			MaxBytes:      min(int(max(req.MaxBytes, 0)), h.Config.FetchMaxBytes),

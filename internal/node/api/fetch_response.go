@@ -2,7 +2,9 @@ package api
 
 import (
 	"slices"
+	"time"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/node/listener/server"
 	"github.com/moldau/moldau/internal/node/read/fetchsession"
 	"github.com/moldau/moldau/internal/node/read/logreader"
@@ -117,6 +119,7 @@ func (f *fetchOp) writePartition(
 		PreferredReplica: r.PreferredReplica,
 		// Not in Kafka: tells a follower up to where compaction has removed tombstones and markers.
 		CompactionRemovals: wire.CompactionRemovals(r.CompactionRemovals),
+		Written:            f.writtenFor(r),
 	}
 	if f.version < wire.FetchBatchesVersion {
 		out.Code = codeForOldFormat(r.Code)
@@ -179,4 +182,18 @@ func regionOf(r logreader.Records, source *partition.Partition) server.Region {
 		Release: region.Release,
 		Owner:   source,
 	}
+}
+
+// writtenFor returns the time of writing that the caller's copy of the records takes over, or 0. A
+// follower that keeps up uses its own clock.
+func (f *fetchOp) writtenFor(r *partitionResult) moldau.Timestamp {
+	const recent = time.Second
+	if !f.wantsWritten && !f.fromFollower() {
+		return 0
+	}
+	written := r.Written()
+	if !f.wantsWritten && f.reader.Arrived.Sub(time.UnixMilli(int64(written))) < recent {
+		return 0
+	}
+	return written
 }

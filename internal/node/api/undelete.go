@@ -14,7 +14,6 @@ import (
 	"github.com/moldau/moldau/internal/core/tier"
 	"github.com/moldau/moldau/internal/node/listener/server"
 	"github.com/moldau/moldau/internal/proto/adminop"
-	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/staterecord"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -64,7 +63,7 @@ func (h *Handlers) describeDeleted(im *metadata.Image, t *metadata.DeletedTopic,
 	for n := range d.Partitions {
 		d.RemoteBytes += t.RemoteLog(n).Bytes()
 		for first := range t.RemoteLog(n).All() {
-			ms := int64(record.AgesFrom(first.MaxTimestamp, first.Modified))
+			ms := int64(tier.RetentionTime(first))
 			d.OldestSegmentMs = min(cmp.Or(d.OldestSegmentMs, ms), ms)
 			break
 		}

@@ -180,7 +180,7 @@ func (m *Manager) uploadSegment(l *leadership, p *partition.Partition, s tier.Lo
 	u.started = true
 	u.segment = object.Segment
 	u.epochs = e.Epochs
-	u.segment.Modified = s.Time // from which its records age if they have no timestamps
+	u.segment.Modified = s.RetainedFrom
 	if err := remote.Upload(l.ctx, m.Store, l.id, object); err != nil {
 		return err
 	}

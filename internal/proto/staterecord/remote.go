@@ -15,7 +15,7 @@ type RemoteSegment struct {
 	Base, End    moldau.Offset
 	FirstOpen    moldau.Offset // first offset of the oldest transaction that is open at End; End if none
 	MaxTimestamp moldau.Timestamp
-	Modified     moldau.Timestamp  // the time of the last append, if no record is dated; see record.AgesFrom
+	Modified     moldau.Timestamp  // retention counts from it, or from a later MaxTimestamp
 	Nonce        uint64            // random; makes the object's key unique
 	Epoch        ident.LeaderEpoch // of the leader that uploaded the object
 	// The object consists of Bytes of batches and IndexBytes of index, whose CRC-32C is IndexCRC.

@@ -17,6 +17,8 @@ func TestEncodings(t *testing.T) {
 	SetDisconnectTimeout(&heartbeat, time.Minute)
 	var fetch FetchResponse
 	fetch.partitionTags(&FetchResult{CompactionRemovals: *golden.Sample[CompactionRemovals]()})
+	var written FetchResponse
+	written.partitionTags(&FetchResult{Written: 1_800_000_000_000})
 	var shareFetch appender
 	shareFetch.shareFetchTags(&ShareFetchResponse{KeepsLocks: true, JobTimeoutMs: 60_000})
 	golden.Check(t, golden.Encodings{
@@ -31,6 +33,7 @@ func TestEncodings(t *testing.T) {
 		"LockTermsTag":                   golden.JSON[LockTerms](),
 		"quorumWaitTag":                  TaggedField(&quorum.UnknownTags, quorumWaitTag),
 		"disconnectTimeoutTag":           TaggedField(&heartbeat.UnknownTags, disconnectTimeoutTag),
+		"WrittenTag":                     written.buf,
 		"removalsTag":                    fetch.buf,
 		"KeepLocksTag and JobTimeoutTag": shareFetch.buf,
 		"DescribeNode payload":           golden.JSON[NodeReport](),

@@ -18,7 +18,8 @@ var FetchVersions = Range{0, 18}
 // that is too early for it.
 type FetchRequest struct {
 	// ClusterID is set by metadata quorum fetches since v12, and is nil otherwise.
-	ClusterID []byte
+	ClusterID    []byte
+	WantsWritten bool // see WrittenTag
 	// Replica is the follower's ID, NoBroker for a consumer, or -2 for a debugging consumer.
 	Replica      ident.BrokerID
 	ReplicaEpoch ident.BrokerEpoch // v15+; -1 if unknown (KIP-903)
@@ -142,6 +143,8 @@ func (f *FetchRequest) readTags(r *reader) {
 			f.Replica = ident.BrokerID(r.int32())
 			f.ReplicaEpoch = ident.BrokerEpoch(r.int64())
 			r.skipTags()
+		case WrittenTag:
+			f.WantsWritten = true
 		}
 		r.closeTag(outer, tag <= 1 /* known */)
 	}

@@ -45,6 +45,7 @@ type FetchResult struct {
 	Leader             *CurrentLeader     // the leader to retry with
 	Snapshot           *EpochEndOffset    // the metadata snapshot to fetch instead
 	CompactionRemovals CompactionRemovals // a Moldau extension for followers; omitted if it is zero
+	Written            moldau.Timestamp   // likewise; see WrittenTag
 }
 
 // CompactionRemovals describes the tombstones and markers that compaction has removed from the
@@ -149,7 +150,7 @@ func (r *FetchResponse) aborted(list []AbortedTransaction) {
 func (r *FetchResponse) partitionTags(p *FetchResult) {
 	n := 0
 	hasRemovals := p.CompactionRemovals != (CompactionRemovals{})
-	for _, set := range [...]bool{p.Diverging != nil, p.Leader != nil, p.Snapshot != nil, hasRemovals} {
+	for _, set := range [...]bool{p.Diverging != nil, p.Leader != nil, p.Snapshot != nil, hasRemovals, p.Written != 0} {
 		if set {
 			n++
 		}
@@ -176,6 +177,10 @@ func (r *FetchResponse) partitionTags(p *FetchResult) {
 		r.tag(removalsTag, 8+8)
 		r.int64(p.CompactionRemovals.Count)
 		r.int64(int64(p.CompactionRemovals.End))
+	}
+	if p.Written != 0 {
+		r.tag(WrittenTag, 8)
+		r.int64(int64(p.Written))
 	}
 }
 

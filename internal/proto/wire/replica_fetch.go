@@ -110,6 +110,7 @@ type FetchedPartition struct {
 	HighWatermark, LogStart moldau.Offset
 	Diverging               EpochEndOffset // EndOffset is -1 if the logs do not diverge
 	CompactionRemovals      CompactionRemovals
+	Written                 moldau.Timestamp // 0 if the records are new; see WrittenTag
 	Records                 []byte
 }
 
@@ -162,8 +163,10 @@ func readFetchedPartition(r *reader, topic ident.TopicID) FetchedPartition {
 				Count: r.int64(),                // changes with every removal
 				End:   moldau.Offset(r.int64()), // none was removed at or above it
 			}
+		case WrittenTag:
+			p.Written = moldau.Timestamp(r.int64())
 		}
-		r.closeTag(outer, tag == divergingEpochTag || tag == removalsTag /* known */)
+		r.closeTag(outer, tag == divergingEpochTag || tag == removalsTag || tag == WrittenTag /* known */)
 	}
 	return p
 }

@@ -46,6 +46,9 @@ const (
 	// removalsTag of a partition in a Fetch response tells a follower below which offset the leader's
 	// log may lack tombstones.
 	removalsTag = 10000
+	// WrittenTag of a partition in a Fetch response tells a follower or a mirror by when its records had
+	// been written, as 8 bytes. A mirror asks for it with an empty field in its request.
+	WrittenTag = 10001
 	// SettingsTag of BrokerRegistration holds a line "name=value" for each of the broker's static
 	// settings that the controller needs.
 	SettingsTag = 10000

@@ -106,7 +106,7 @@ func (l *Log) cleanableRangeOf(v *view, now time.Time, limit moldau.Offset) (Cle
 			if err != nil {
 				return r, err
 			}
-			youngest = record.AgesFrom(youngest, moldau.Timestamp(s.modifiedMs))
+			youngest = record.AgesFrom(youngest, moldau.Timestamp(s.modifiedMs.Load()))
 			cleanable = int64(youngest) <= now.UnixMilli()-cfg.MinCompactionLagMs
 		}
 		cleanable = cleanable && s.next <= limit

@@ -50,7 +50,7 @@ func newCleanedSegment(l *Log, old []*segment, opt *CompactionOptions) *cleanedS
 	c.seg.clearIndexes()
 	for _, s := range old {
 		c.seg.createdMs = max(c.seg.createdMs, s.createdMs)
-		c.seg.modifiedMs = max(c.seg.modifiedMs, s.modifiedMs)
+		c.seg.modifiedMs.Store(max(c.seg.modifiedMs.Load(), s.modifiedMs.Load()))
 	}
 	return c
 }

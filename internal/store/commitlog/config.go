@@ -35,6 +35,8 @@ type Config struct {
 // Retention limits the age and the size of a log. -1 means no limit.
 type Retention struct {
 	Ms, Bytes int64
+	// FromWrite keeps a segment for Ms after its last record was written, however old its timestamps are.
+	FromWrite bool
 	// IgnoreFuture makes a segment with a timestamp in the future expire by the time of its last
 	// append. That is right if the deletion removes only a copy of the records.
 	IgnoreFuture bool
@@ -50,7 +52,7 @@ func (c Config) Retention() Retention {
 	if !c.DeleteEnabled {
 		return Unlimited()
 	}
-	return Retention{Ms: c.RetentionMs, Bytes: c.RetentionBytes}
+	return Retention{Ms: c.RetentionMs, Bytes: c.RetentionBytes, FromWrite: !c.CompactEnabled}
 }
 
 // DefaultConfig returns Kafka's defaults.

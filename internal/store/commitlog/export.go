@@ -183,7 +183,7 @@ func (l *Log) SealedSegments(from moldau.Offset) (list []SealedSegment, err erro
 			End:          v.segs[i+1].base,
 			Bytes:        s.size,
 			MaxTimestamp: ts,
-			Modified:     moldau.Timestamp(s.modifiedMs),
+			Modified:     moldau.Timestamp(s.modifiedMs.Load()),
 		})
 	}
 	return list, nil

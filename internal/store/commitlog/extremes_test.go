@@ -116,7 +116,8 @@ func TestLargestJitterWithMaxCompactionLag(t *testing.T) {
 
 func TestLargestFileDeleteDelay(t *testing.T) {
 	l := openTimed(t, func(c *Config) { c.RetentionMs, c.FileDeleteDelayMs = 1, math.MaxInt64 })
-	l.add(moldau.Timestamp(l.now.UnixMilli() - 1000))
+	l.add(moldau.Timestamp(l.now.UnixMilli()))
+	l.now = l.now.Add(time.Second)
 	must(t, l.DeleteObsoleteFiles(l.now, l.retain().Start))
 	if kept, err := filepath.Glob(filepath.Join(l.Dir(), "*.deleted")); err != nil || len(kept) == 0 {
 		t.Errorf("the files of the deleted segment were removed at once: %v", err)

@@ -335,6 +335,7 @@ func (l *Log) saveForClose() error {
 		}
 		l.dirDirty.Store(true)
 	}
+	v.active().saveWriteTime()
 	if err := v.active().syncAborted(); err != nil {
 		return err
 	}

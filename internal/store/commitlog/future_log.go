@@ -18,10 +18,10 @@ import (
 // If old was truncated, l is truncated too. Appends, retention and truncation may run on old
 // concurrently, but only one log at a time may copy it.
 //
-// CopyFrom returns errors from old.Read and l.AppendAsFollower, and ErrCorrupt for a CRC mismatch.
+// CopyFrom returns errors from old.Read and l.AppendCopied, and ErrCorrupt for a CRC mismatch.
 func (l *Log) CopyFrom(old *Log, bytesMax int) (n int, err error) {
 	at := max(l.End(), old.Start())
-	b, err := old.readCopy(at, bytesMax)
+	b, written, err := old.readCopy(at, bytesMax)
 	// Check after the read: the batches may have been appended in place of truncated ones.
 	// lowestTruncation is the lowest offset to which old was truncated since the last call, -1 if
 	// it was emptied, and otherwise nil.
@@ -50,25 +50,27 @@ func (l *Log) CopyFrom(old *Log, bytesMax int) (n int, err error) {
 				l.partition, batch.BaseOffset(), ErrCorrupt)
 		}
 		if err = l.maybeRestartAt(old, batch.BaseOffset()); err == nil {
-			_, err = l.AppendAsFollower(batch)
+			_, err = l.AppendCopied(batch, written)
 		}
 		n += batch.Size()
 	}
 	return n, err
 }
 
-// readCopy returns a copy of about bytesMax bytes of batches from offset at, or nil at the end.
-func (l *Log) readCopy(at moldau.Offset, bytesMax int) ([]byte, error) {
+// readCopy returns a copy of about bytesMax bytes of batches from offset at, or nil at the end,
+// and the time by which they had been written.
+func (l *Log) readCopy(at moldau.Offset, bytesMax int) ([]byte, moldau.Timestamp, error) {
 	end := l.End()
 	if at >= end {
-		return nil, nil
+		return nil, 0, nil
 	}
 	r, err := l.Read(at, bytesMax, end, true /* minOne */)
-	if err != nil {
-		return nil, err
+	if err != nil || r.Len == 0 {
+		return nil, 0, err
 	}
 	defer r.Release()
-	return r.Append(nil)
+	batches, err := r.Append(nil)
+	return batches, r.Written(), err
 }
 
 // noteTruncation records for CopyFrom that the records from offset to on were removed.

@@ -148,8 +148,14 @@ func (l *Log) AppendAsFollower(b record.Batch) (AppendInfo, error) {
 // write. After an error, the batches of the earlier writes remain in the log. rolled reports that
 // the caller should flush the log.
 func (l *Log) AppendReplicated(batches []byte) (rolled bool, err error) {
+	return l.AppendCopied(batches, WrittenNow)
+}
+
+// AppendCopied is AppendReplicated for batches that another log got at the time written, so that the
+// copy does not renew their retention. written may be WrittenNow or WrittenAtTimestamp.
+func (l *Log) AppendCopied(batches []byte, written moldau.Timestamp) (rolled bool, err error) {
 	for len(batches) > 0 {
-		n, rolledNow, err := l.appendRun(batches, l.view.Load().tail.end())
+		n, rolledNow, err := l.appendRun(batches, l.view.Load().tail.end(), written)
 		rolled = rolled || rolledNow
 		if err != nil {
 			return rolled, err
@@ -164,7 +170,7 @@ func (l *Log) appendBatch(b record.Batch, end boundary) (AppendInfo, error) {
 		// The assertion is inside the if, because boxing its arguments allocates.
 		must.True(false, "append to log %v: %d bytes are not a valid batch: %v", l.partition, len(b), b)
 	}
-	_, rolled, err := l.appendRun(b, end)
+	_, rolled, err := l.appendRun(b, end, WrittenNow)
 	if err != nil {
 		return AppendInfo{}, err
 	}
@@ -175,7 +181,7 @@ func (l *Log) appendBatch(b record.Batch, end boundary) (AppendInfo, error) {
 func firstBatch(batches []byte) record.Batch { return batches[:record.Batch(batches).Size()] }
 
 // appendRun appends as many of the batches as one write can hold, and returns their size in bytes.
-func (l *Log) appendRun(batches []byte, end boundary) (n int, rolled bool, err error) {
+func (l *Log) appendRun(batches []byte, end boundary, written moldau.Timestamp) (n int, rolled bool, err error) {
 	b := firstBatch(batches)
 	if err := l.checkAppend(b, end); err != nil {
 		return 0, false, err
@@ -207,6 +213,7 @@ func (l *Log) appendRun(batches []byte, end boundary) (n int, rolled bool, err e
 	}
 	for at := 0; at < n; at += len(b) {
 		b = firstBatch(batches[at:])
+		v.active().noteWrite(b, end.pos+int64(at), written, now)
 		l.publishBatch(b, end.pos+int64(at), now)
 	}
 	if err := v.active().writeFullIndexes(); err != nil {
@@ -253,10 +260,6 @@ func (l *Log) publishBatch(b record.Batch, pos int64, now time.Time) {
 		l.view.Store(v)
 	}
 	s := v.active()
-	s.modifiedMs = now.UnixMilli()
-	if pos == 0 {
-		s.firstAppendMs = s.modifiedMs
-	}
 	s.indexBatch(b, pos, l.cfg.Load().IndexIntervalBytes)
 	epochs := *l.epochs.Load()
 	if epoch := b.LeaderEpoch(); epoch >= 0 && epoch != epochs.latest() {
@@ -411,6 +414,7 @@ func (l *Log) roll(base moldau.Offset, now time.Time) error {
 	}
 	if hasBatches {
 		old.markSealed(end.next, end.pos)
+		old.saveWriteTime()
 	}
 	l.dirDirty.Store(true)
 	l.view.Store(&view{
@@ -503,7 +507,7 @@ func (l *Log) PreallocatedBytes() (total int64) {
 	}
 	segs := l.view.Load().segs
 	for i, s := range slices.Backward(segs) {
-		if i < len(segs)-1 && l.now().Sub(time.UnixMilli(s.modifiedMs)) > heldFor {
+		if i < len(segs)-1 && l.now().Sub(time.UnixMilli(s.modifiedMs.Load())) > heldFor {
 			break
 		}
 		if info, err := l.fsys.Stat(s.path + logExt); err == nil { // otherwise it has just been deleted

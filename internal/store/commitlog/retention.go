@@ -97,14 +97,14 @@ func (l *Log) StartAfterDeletion(now time.Time, limit moldau.Offset, r Retention
 // FirstBase returns the base offset of the first segment, which may be below the log start offset.
 func (l *Log) FirstBase() moldau.Offset { return l.view.Load().segs[0].base }
 
-// FirstSegmentTimes returns the highest timestamp in the segment at the log start offset, and the time of its
-// last append. That time also stands in if no record is dated.
+// FirstSegmentTimes returns the time from which retention.ms counts for the segment at the log start
+// offset, and the time of its last append.
 func (l *Log) FirstSegmentTimes() (newest, written moldau.Timestamp, err error) {
 	v := l.view.Load()
 	s := v.segs[v.find(v.start)]
-	written = moldau.Timestamp(s.modifiedMs)
-	newest, err = s.largestTimestamp()
-	return record.AgesFrom(newest, written), written, err
+	written = moldau.Timestamp(s.modifiedMs.Load())
+	newest, err = l.cfg.Load().Retention().agesFrom(s, l.now())
+	return newest, written, err
 }
 
 // RollIfDue seals the active segment if it has records and is older than segment.ms or
@@ -125,7 +125,7 @@ func (l *Log) RollIfDue(now time.Time, r Retention) (rolled bool, err error) {
 		return false, l.poisonUnlessTransient(transientIfOutOfDescriptors(err))
 	}
 	// The first record timestamp estimates the first append, within the segment's lifetime.
-	firstAppendMs := max(s.createdMs, min(int64(s.firstTimestamp), s.modifiedMs))
+	firstAppendMs := max(s.createdMs, min(int64(s.firstTimestamp), s.modifiedMs.Load()))
 	isRetained := !expired && r.Bytes != 0
 	isYoung := now.UnixMilli()-firstAppendMs <= cfg.SegmentMs-cfg.jitter(l.partition, s.base)
 	if isRetained && isYoung && !l.isRetentionRollDue(now) {
@@ -147,7 +147,7 @@ func (l *Log) isRetentionRollDue(now time.Time) bool {
 		// Without dates, segment.ms counts from the last restart, so frequent restarts would keep the
 		// segment from ever rolling and expiring.
 		hasUnknownAge := s.firstAppendMs == 0 && !record.IsDated(s.firstTimestamp)
-		isGrowing := s.modifiedMs > s.createdMs
+		isGrowing := s.modifiedMs.Load() > s.createdMs
 		return hasUnknownAge && isGrowing && cfg.Retention().Ms >= 0
 	}
 	// After a restart, the first timestamp stands in. If that is old or missing, one segment rolls early.
@@ -253,14 +253,9 @@ func (r Retention) isExpired(s *segment, now time.Time) (bool, error) {
 	if r.Ms < 0 {
 		return false, nil
 	}
-	ts, err := s.largestTimestamp()
+	ts, err := r.agesFrom(s, now)
 	if err != nil {
 		return false, err
-	}
-	ts = record.AgesFrom(ts, moldau.Timestamp(s.modifiedMs))
-	if r.IgnoreFuture && int64(ts) > now.UnixMilli() {
-		// IgnoreFuture is set if the deletion removes only a copy of the records.
-		ts = moldau.Timestamp(s.modifiedMs)
 	}
 	return now.UnixMilli()-int64(ts) > r.Ms, nil
 }

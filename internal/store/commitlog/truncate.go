@@ -290,7 +290,8 @@ func (l *Log) prefixSegment(old *segment, size int64) (*segment, error) {
 	}
 	s := newSegment(l.fsys, l.dir, old.base)
 	s.createdMs = old.createdMs
-	s.modifiedMs = old.modifiedMs
+	s.modifiedMs.Store(old.modifiedMs.Load())
+	s.isBackdated = true // the truncation changes the time of the file
 	s.size = size
 	s.writtenBack.Store(size) // the truncation ends with a sync
 	s.clearIndexes()

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"hash"
 	"io"
+	"strings"
 
 	"github.com/moldau/moldau/internal/proto/backupctl"
 )
@@ -120,7 +121,11 @@ func (l *logCopy) transferFile(ctx context.Context, f plannedFile) (storedFile, 
 		return storedFile{}, wrapRepoError(err)
 	}
 	checksum := hex.EncodeToString(w.sum.Sum(nil))
-	return storedFile{File: File{Name: l.path(f.Name), Bytes: w.at, SHA256: checksum, Source: f.source}}, nil
+	file := File{Name: l.path(f.Name), Bytes: w.at, SHA256: checksum, Source: f.source}
+	if f.source == nil && strings.HasSuffix(f.Name, ".log") {
+		file.ModifiedNs = f.ModifiedNs
+	}
+	return storedFile{File: file}, nil
 }
 
 // writeBuffer is the number of bytes buffered before a write.

@@ -93,6 +93,17 @@ type File struct {
 	SHA256 string `json:"sha256"`
 	// Source lets the next backup recognize an unchanged file. It is nil for those that each backup copies.
 	Source *Source `json:"source,omitempty"`
+	// ModifiedNs takes the place of that in Source for a segment without one.
+	ModifiedNs int64 `json:"modified_ns,omitzero"`
+}
+
+// modifiedNs returns the modification time of the original, from which the retention of a segment counts,
+// or 0.
+func (f File) modifiedNs() int64 {
+	if f.Source != nil {
+		return f.Source.ModifiedNs
+	}
+	return f.ModifiedNs
 }
 
 // Source identifies the version of the segment or producer snapshot that was copied.

@@ -382,5 +382,8 @@ func (r *restorer) restoreFile(ctx context.Context, f File, to string) error {
 	if err = errors.Join(err, out.Close()); err != nil {
 		return fmt.Errorf("%s: %w", r.opt.Repo.Path(path.Join(r.manifest.ID, f.Name)), err)
 	}
+	if ns := f.modifiedNs(); ns != 0 {
+		return fsys.SetModTime(to, time.Unix(0, ns))
+	}
 	return nil
 }

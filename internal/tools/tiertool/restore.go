@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/core/tier"
 	"github.com/moldau/moldau/internal/proto/staterecord"
 	"github.com/moldau/moldau/internal/store/remote"
 )
@@ -125,7 +125,7 @@ func (plan *RestorePlan) addPartition(l Log, p *Partition, expiredBefore moldau.
 		plan.Bytes += int64(s.Bytes)
 		plan.NewestTimestamp = max(plan.NewestTimestamp, s.MaxTimestamp)
 		end = s.End
-		expiring = expiring && record.AgesFrom(s.MaxTimestamp, s.Modified) < expiredBefore
+		expiring = expiring && tier.RetentionTime(s) < expiredBefore
 		if expiring {
 			plan.Expired++
 		}

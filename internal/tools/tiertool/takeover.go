@@ -155,8 +155,8 @@ func (t *Topic) IncludeUnlisted(ctx context.Context, store objectstore.Store, no
 				return err
 			}
 			if err == nil { // a corrupt object was never committed, or is of no use
-				// The object lacks the time of its last append, from which retention counts if the
-				// records have no timestamps. With the present time, they cannot expire early.
+				// The object lacks the time of its last append, from which retention counts.
+				// With the present time, its records cannot expire early.
 				s.Modified = moldau.Timestamp(now.UnixMilli())
 				extend(p.Manifest, s, epochs)
 			}

@@ -12,8 +12,9 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// A result has the event time of its input, and brokers apply retention.ms to that time. The results of
-// an old backlog may therefore be deleted minutes after they were written.
+// A result has the event time of its input, and Kafka applies retention.ms to that time. So does
+// Moldau for a compacted topic. The results of an old backlog may then be deleted minutes after they were
+// written.
 
 // outputRetention is the retention.ms of an output topic, as of the start of the instance.
 type outputRetention struct {
@@ -37,7 +38,9 @@ func (i *Instance) fetchOutputRetentions(ctx context.Context) map[string]*output
 	for topic, config := range configs {
 		millis, err := strconv.ParseInt(config["retention.ms"], 10, 64)
 		isLimited := err == nil && millis >= 0 && strings.Contains(config["cleanup.policy"], "delete")
-		if isLimited && config["message.timestamp.type"] != "LogAppendTime" {
+		_, isMoldau := config["moldau.protected"]
+		goesByTimestamps := !isMoldau || strings.Contains(config["cleanup.policy"], "compact")
+		if isLimited && goesByTimestamps && config["message.timestamp.type"] != "LogAppendTime" {
 			all[topic] = &outputRetention{topic: topic, millis: moldau.Timestamp(millis)}
 		}
 	}

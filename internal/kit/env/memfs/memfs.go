@@ -247,6 +247,17 @@ func (f *FS) Link(from, to string) error {
 	return nil
 }
 
+func (f *FS) SetModTime(name string, t time.Time) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	n := f.find(name)
+	if n == nil {
+		return pathError("chtimes", name, fs.ErrNotExist)
+	}
+	n.modified = t
+	return nil
+}
+
 func (f *FS) Rename(from, to string) error {
 	if err := f.beforeOp(Op{Kind: "rename", Name: from, To: to}); err != nil {
 		return pathError("rename", from, err)

@@ -3,6 +3,7 @@ package mirrorfetcher
 import (
 	"cmp"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
@@ -21,6 +22,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/staterecord"
 	"github.com/moldau/moldau/internal/proto/wire"
+	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
 const (
@@ -380,6 +382,14 @@ func responseOf(p *kmsg.FetchResponseTopicPartition) mirror.Response {
 	}
 }
 
+// writtenOf returns the time from which the source's retention counts for the records of p.
+func writtenOf(p *kmsg.FetchResponseTopicPartition) moldau.Timestamp {
+	if field := wire.TaggedField(&p.UnknownTags, wire.WrittenTag); len(field) == 8 {
+		return moldau.Timestamp(binary.BigEndian.Uint64(field))
+	}
+	return commitlog.WrittenAtTimestamp
+}
+
 // handleRecords applies the response for one partition.
 func (f *fetcher) handleRecords(
 	ctx context.Context, c *copier, p *kmsg.FetchResponseTopicPartition, endsInGap bool,
@@ -412,7 +422,7 @@ func (f *fetcher) handleRecords(
 			startErr := f.followStart(c, a.LogStart)
 			return cmp.Or(startErr, err)
 		}
-		if err := f.append(ctx, c, a); err != nil {
+		if err := f.append(ctx, c, a, writtenOf(p)); err != nil {
 			return err
 		}
 		c.servedAt = now
@@ -421,7 +431,7 @@ func (f *fetcher) handleRecords(
 	return f.followStart(c, a.LogStart)
 }
 
-func (f *fetcher) append(ctx context.Context, c *copier, a mirror.Append) error {
+func (f *fetcher) append(ctx context.Context, c *copier, a mirror.Append, written moldau.Timestamp) error {
 	if a.Skipped != (staterecord.OffsetRange{}) {
 		if err := f.commit(ctx, c, &wire.MirrorChange{Op: wire.SkipMirrorOffsets, Skipped: a.Skipped}); err != nil {
 			return err
@@ -445,7 +455,7 @@ func (f *fetcher) append(ctx context.Context, c *copier, a mirror.Append) error 
 	if err := f.awaitWritable(ctx, c.part); err != nil {
 		return err
 	}
-	if err := c.part.AppendMirrored(c.localEpoch, a.Runs); err != nil {
+	if err := c.part.AppendMirrored(c.localEpoch, a.Runs, written); err != nil {
 		return err
 	}
 	for _, run := range a.Runs {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // position is what a fetch asks of one partition.
@@ -76,6 +77,7 @@ func (s *session) request(positions []position) kmsg.Request {
 	req.ReplicaID = -1 // a consumer
 	req.MaxWaitMillis = int32(fetchWait.Milliseconds())
 	req.MinBytes = 1
+	req.UnknownTags.Set(wire.WrittenTag, nil)
 	req.SessionID = s.id
 	req.SessionEpoch = s.epoch
 	s.requests++

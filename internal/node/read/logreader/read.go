@@ -27,10 +27,11 @@ type Result struct {
 	// PreferredReplica is the broker that the consumer should read from instead, or NoBroker.
 	PreferredReplica ident.BrokerID
 
-	remoteEnd moldau.Offset // the offset after Batches
-	partBytes int           // the size of Parts
-	hasMore   bool          // records follow Parts, so waiting would not add any
-	isIdle    bool          // Parts has no record, and only leads to the end offset
+	remoteEnd     moldau.Offset    // the offset after Batches
+	remoteWritten moldau.Timestamp // of the segments of Batches
+	partBytes     int              // the size of Parts
+	hasMore       bool             // records follow Parts, so waiting would not add any
+	isIdle        bool             // Parts has no record, and only leads to the end offset
 }
 
 // LocalResult returns the Result of a read of the local log.
@@ -58,6 +59,14 @@ func (r *Result) next() moldau.Offset {
 		return r.remoteEnd
 	}
 	return r.Region.Next
+}
+
+// Written returns the time from which retention counts for the records, or 0 if there are none.
+func (r *Result) Written() moldau.Timestamp {
+	if r.Region.Len > 0 {
+		return r.Region.Written()
+	}
+	return r.remoteWritten
 }
 
 func (r *Result) addPart(part Records) {

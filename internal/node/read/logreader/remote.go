@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/tier"
 	"github.com/moldau/moldau/internal/node/read/remotereader"
 	"github.com/moldau/moldau/internal/node/replication/partition"
 	"github.com/moldau/moldau/internal/proto/errcode"
@@ -92,8 +94,17 @@ func (f *Fetch) readRemote(r *Result, p *partition.Partition, req partition.Read
 		slices.SortFunc(res.Aborted, func(a, b commitlog.AbortedTxn) int { return cmp.Compare(a.First, b.First) })
 		r.Batches = res.Batches
 		r.remoteEnd = res.Next
+		r.remoteWritten = retentionTime(tiers.Remote, req.Offset, res.Next)
 		r.Aborted = res.Aborted
 	}
+}
+
+// retentionTime returns the latest time from which retention counts for the offsets from first to before end.
+func retentionTime(log *metadata.RemoteLog, first, end moldau.Offset) (latest moldau.Timestamp) {
+	for i := log.Find(first); i < log.Len() && log.At(i).Base < end; i++ {
+		latest = max(latest, tier.RetentionTime(log.At(i)))
+	}
+	return latest
 }
 
 // extendWaitForRemote lets a fetch that would be empty wait for its downloads until

@@ -346,6 +346,7 @@ func (f *fetcher) handleResponse(ctx context.Context, conn *peer.Conn) {
 			HighWatermark:      r.HighWatermark,
 			LogStart:           r.LogStart,
 			CompactionRemovals: replica.CompactionRemovals(r.CompactionRemovals),
+			Written:            r.Written,
 			Records:            r.Records,
 			Diverging:          r.Diverging.EndOffset >= 0,
 			DivergingEpoch:     r.Diverging.Epoch,

@@ -147,7 +147,7 @@ func (p *Partition) handleFetchLocked(
 	// all of them below End. If this replica becomes the leader, it reports that offset to its own
 	// followers.
 	p.raiseRemovalsEndLocked(r.CompactionRemovals.End)
-	err = p.appendReplicatedLocked(log, action.Records)
+	err = p.appendReplicatedLocked(log, action.Records, r.Written)
 	hw := min(action.HighWatermark, log.End())
 	start := min(action.LogStart, log.End())
 	switch {
@@ -191,7 +191,7 @@ func (p *Partition) isDiskFull() bool {
 }
 
 // appendReplicatedLocked appends batches from the leader.
-func (p *Partition) appendReplicatedLocked(log *commitlog.Log, batches []byte) error {
+func (p *Partition) appendReplicatedLocked(log *commitlog.Log, batches []byte, written moldau.Timestamp) error {
 	if len(batches) == 0 {
 		return nil
 	}
@@ -202,7 +202,7 @@ func (p *Partition) appendReplicatedLocked(log *commitlog.Log, batches []byte) e
 		p.hasCopied.Store(true)
 	}
 	end := log.End()
-	rolled, err := log.AppendReplicated(batches)
+	rolled, err := log.AppendCopied(batches, written)
 	p.mu.unsynced.rolled = p.mu.unsynced.rolled || rolled
 	if records := int64(log.End() - end); records > 0 {
 		p.requestFlushLocked(int64(len(batches)), records, p.settings.Load())

@@ -76,13 +76,14 @@ func (p *Partition) copiesLocked(epoch ident.LeaderEpoch) bool {
 // AppendMirrored appends batches from the mirror's source, which must continue the log. Each run is
 // a buffer of consecutive batches. It returns ErrNotLeader unless this replica still leads in epoch
 // and the topic is still mirroring, so a response that was in flight during a promotion changes
-// nothing. After another error the log may have some of the batches.
-func (p *Partition) AppendMirrored(epoch ident.LeaderEpoch, runs [][]byte) error {
+// nothing. After another error the log may have some of the batches. written is as for
+// commitlog.Log.AppendCopied.
+func (p *Partition) AppendMirrored(epoch ident.LeaderEpoch, runs [][]byte, written moldau.Timestamp) error {
 	p.mu.Lock()
 	var toNotify notifications
 	err := p.checkMirrorAppendLocked(epoch)
 	if err == nil {
-		toNotify, err = p.appendRunsLocked(runs)
+		toNotify, err = p.appendRunsLocked(runs, written)
 	}
 	p.mu.Unlock()
 	p.notify(toNotify)
@@ -90,14 +91,14 @@ func (p *Partition) AppendMirrored(epoch ident.LeaderEpoch, runs [][]byte) error
 }
 
 // appendRunsLocked appends batches that have their offsets and epochs already, as the leader.
-func (p *Partition) appendRunsLocked(runs [][]byte) (notifications, error) {
+func (p *Partition) appendRunsLocked(runs [][]byte, written moldau.Timestamp) (notifications, error) {
 	log := p.log.Load()
 	before := log.End()
 	var bytes int
 	var err error
 	for i := 0; i < len(runs) && err == nil; i++ {
 		var rolled bool
-		rolled, err = log.AppendReplicated(runs[i])
+		rolled, err = log.AppendCopied(runs[i], written)
 		bytes += len(runs[i])
 		if rolled {
 			p.mu.unsynced.rolled = true
@@ -163,7 +164,7 @@ func (p *Partition) AbortCopiedTransactions() error {
 			at := log.End() + moldau.Offset(i)
 			markers = append(markers, producer.AbortMarker(at, p.mu.leader.Epoch(), p.clusterClock().Now()))
 		}
-		toNotify, err = p.appendRunsLocked(markers)
+		toNotify, err = p.appendRunsLocked(markers, commitlog.WrittenNow)
 	}
 	p.mu.Unlock()
 	p.notify(toNotify)

@@ -22,7 +22,7 @@ func TestFailoverOfAMirroredPartition(t *testing.T) {
 	h := newLeader(t, mirrorSettings(staterecord.Mirroring, false /* failover */))
 	open := txnBatch(t, 0, 0)
 	open.SetLeaderEpoch(h.Epoch())
-	if err := h.AppendMirrored(h.Epoch(), [][]byte{open}); err != nil {
+	if err := h.AppendMirrored(h.Epoch(), [][]byte{open}, 0 /* written */); err != nil {
 		t.Fatal(err)
 	}
 	_, code, _ := h.AppendWith(AppendOptions{FromCoordinator: true}, marker(0), false, nil, 0)
@@ -34,7 +34,7 @@ func TestFailoverOfAMirroredPartition(t *testing.T) {
 	h.Reconfigure(&promoting)
 	inFlight := h.batch(1, 10)
 	inFlight.SetBaseOffset(h.Log().End())
-	if err := h.AppendMirrored(h.Epoch(), [][]byte{inFlight}); !errors.Is(err, ErrNotLeader) {
+	if err := h.AppendMirrored(h.Epoch(), [][]byte{inFlight}, 0 /* written */); !errors.Is(err, ErrNotLeader) {
 		t.Errorf("a response that was in flight returns %v", err)
 	}
 	h.LogDir().UpdateSpace(1<<30, 0, 1<<20)
@@ -47,11 +47,11 @@ func TestMirrorWaitsForDiskSpace(t *testing.T) {
 	h := newLeader(t, mirrorSettings(staterecord.Mirroring, false /* failover */))
 	runs := [][]byte{record.BuildEmptyBatch(0, 4, h.Epoch())}
 	h.LogDir().UpdateSpace(1<<30, 0, 1<<20)
-	if err := h.AppendMirrored(h.Epoch(), runs); !errors.Is(err, commitlog.ErrNoSpace) || h.Log().End() != 0 {
+	if err := h.AppendMirrored(h.Epoch(), runs, 0 /* written */); !errors.Is(err, commitlog.ErrNoSpace) || h.Log().End() != 0 {
 		t.Errorf("on a full disk the append returns %v, and the log ends at %d", err, h.Log().End())
 	}
 	h.LogDir().UpdateSpace(1<<30, 1<<29, 1<<20)
-	if err := h.AppendMirrored(h.Epoch(), runs); err != nil {
+	if err := h.AppendMirrored(h.Epoch(), runs, 0 /* written */); err != nil {
 		t.Error(err)
 	}
 }

@@ -350,7 +350,7 @@ func TestKAFKA5634RetentionStopsAtTheHighWatermark(t *testing.T) {
 		for range 3 {
 			h.append(h.batch(1, 900), false, nil, 0)
 		}
-		_, err := h.ApplyRetention(time.Now())
+		_, err := h.ApplyRetention(time.Now().Add(time.Second))
 		if err != nil || h.HighWatermark() != committed || h.Log().Start() != committed {
 			t.Fatalf("retention has moved the start to %d: %v; the high watermark is %d, want %d",
 				h.Log().Start(), err, h.HighWatermark(), committed)

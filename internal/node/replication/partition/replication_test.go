@@ -280,7 +280,7 @@ func TestRetentionKeepsUnreplicatedRecords(t *testing.T) {
 		h.append(h.batch(1, 800), false, nil, 0)
 	}
 	h.replicateTo(1)
-	if _, err := h.ApplyRetention(time.Now()); err != nil || h.Log().Start() != 1 {
+	if _, err := h.ApplyRetention(time.Now().Add(time.Second)); err != nil || h.Log().Start() != 1 {
 		t.Errorf("log start offset %d with high watermark 1: %v", h.Log().Start(), err)
 	}
 }

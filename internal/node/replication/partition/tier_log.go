@@ -3,6 +3,7 @@ package partition
 import (
 	"errors"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/tier"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
@@ -37,7 +38,7 @@ func (p *Partition) TierLog() (l tier.Log, epoch ident.LeaderEpoch, ok bool, err
 			l.RetentionMs = s.Log.RetentionMs
 			l.RetentionBytes = s.Log.RetentionBytes
 		}
-		err = describeLocalPart(&l, log)
+		err = describeLocalPart(&l, log, moldau.Timestamp(p.clusterClock().Now().UnixMilli()))
 		// If an uploaded segment was added to the remote log meanwhile, its local copy may have
 		// been deleted, which would look like a gap.
 		if p.RemoteLog() == l.Remote && p.InEpoch(leadership) {
@@ -48,7 +49,7 @@ func (p *Partition) TierLog() (l tier.Log, epoch ident.LeaderEpoch, ok bool, err
 
 // describeLocalPart sets l.Sealed and l.ActiveBytes. The replicas roll at different offsets, so the
 // remote log may end inside a local segment, whose first part must not be counted twice.
-func describeLocalPart(l *tier.Log, log *commitlog.Log) error {
+func describeLocalPart(l *tier.Log, log *commitlog.Log, now moldau.Timestamp) error {
 	from := max(l.Remote.End(), l.Start, log.Start())
 	if from >= log.End() {
 		return nil
@@ -62,10 +63,11 @@ func describeLocalPart(l *tier.Log, log *commitlog.Log) error {
 	}
 	for _, s := range sealed {
 		l.Sealed = append(l.Sealed, tier.LocalSegment{
-			Base:  max(s.Base, from),
-			End:   s.End,
-			Bytes: s.Bytes,
-			Time:  record.AgesFrom(s.MaxTimestamp, s.Modified),
+			Base:         max(s.Base, from),
+			End:          s.End,
+			Bytes:        s.Bytes,
+			Time:         record.AgesFrom(s.MaxTimestamp, s.Modified),
+			RetainedFrom: record.RetainedFrom(s.MaxTimestamp, s.Modified, now),
 		})
 		total -= s.Bytes
 	}

@@ -100,7 +100,8 @@ func (p *Partition) awaitsRestorableExpiryLocked(log *commitlog.Log, now time.Ti
 	if p.mu.leader == nil || !p.mu.shortening.IsRecent(now, s.UndeleteRetention) {
 		return false
 	}
-	byTime := commitlog.Retention{Ms: s.Log.Retention().Ms, Bytes: -1}
+	byTime := s.Log.Retention()
+	byTime.Bytes = -1
 	end, _ := log.StartAfterDeletion(now, p.HighWatermark(), byTime) // the start after an error
 	return end > log.Start()
 }
