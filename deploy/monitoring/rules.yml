@@ -323,7 +323,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The consumers of queue {{ $labels.group }} keep closing instead of finishing {{ $value }} records"
+          summary: "The consumers of queue {{ $labels.group }} keep failing to finish {{ $value }} records"
           runbook: docs/operate/runbook.md#moldauqueuerecordsstuck
       - alert: MoldauDeadLettersBlocked
         expr: moldau_dead_letters_blocked_partitions{job=~"moldau.*"} > 0

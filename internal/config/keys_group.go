@@ -47,10 +47,11 @@ var groupKeys = []keyDef{
 	{"share.auto.offset.reset", TypeString, "latest", offsetReset, clusterWide, implemented,
 		"Initial start offset of this share group: latest, earliest, or by_duration:PERIOD before the current time."},
 	{"share.delivery.count.limit", TypeInt, "5", atLeast(2), clusterWide, implemented,
-		"Maximum delivery attempts for a record in this share group."},
+		"Maximum delivery attempts for a record in this share group. Without a dead-letter topic, the " +
+			"record is then discarded only if this key or the broker's is set."},
 	{"share.heartbeat.interval.ms", TypeInt, "5000", atLeast(1), clusterWide, implemented,
 		"Heartbeat interval for members of this share group, in milliseconds."},
-	{"share.isolation.level", TypeString, "read_uncommitted", oneOf("read_committed", "read_uncommitted"),
+	{"share.isolation.level", TypeString, "read_committed", oneOf("read_committed", "read_uncommitted"),
 		clusterWide, implemented,
 		"Isolation level with which this share group reads transactional records."},
 	{"share.partition.max.record.locks", TypeInt, "2000", atLeast(100), clusterWide, implemented,

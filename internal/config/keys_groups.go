@@ -63,7 +63,7 @@ var groupCoordinatorKeys = []keyDef{
 	{"group.share.assignors", TypeList, "simple", anyValue, static, implemented,
 		"Server-side assignor of share groups; only simple is supported."},
 	{"group.share.delivery.count.limit", TypeInt, "5", between(2, 10), static, implemented,
-		"Maximum delivery attempts for a record in a share group."},
+		"Maximum delivery attempts for a record in a share group; see share.delivery.count.limit."},
 	{"group.share.heartbeat.interval.ms", TypeInt, "5000", atLeast(1), static, implemented,
 		"Heartbeat interval for members of a share group, in milliseconds."},
 	{"group.share.max.assignment.interval.ms", TypeInt, "15000", atLeast(0), static, implemented,

@@ -21,6 +21,8 @@ type ShareDelivery struct {
 	LocksMax      int32 // per partition
 	MayRenew      bool
 	DeliveryLimit int16
+	// IsLimitSet means that the group or a broker sets DeliveryLimit. Only then does it discard records.
+	IsLimitSet bool
 	// ForcesRecordLimit gives every fetch the acquire mode record_limit, which some clients cannot ask for.
 	ForcesRecordLimit bool
 	// HasDeadLetterTopic is true if the group names one, whether or not it can be used.
@@ -61,6 +63,7 @@ func ResolveShareDelivery(l Layers) ShareDelivery {
 		return min(max(value, bounds.i64("group.share.min."+setting)), highest)
 	}
 	backoff := r.ms("moldau.queue.backoff.ms")
+	_, hasOwnLimit := l.Resource["share.delivery.count.limit"]
 	return ShareDelivery{
 		IsQueue:            IsQueue(l.Resource),
 		MemberRecordsMax:   r.i32("moldau.queue.member.max.records"),
@@ -71,6 +74,7 @@ func ResolveShareDelivery(l Layers) ShareDelivery {
 		LocksMax:           int32(bounded("partition.max.record.locks")),
 		MayRenew:           r.boolean("share.renew.acknowledge.enable"),
 		DeliveryLimit:      int16(bounded("delivery.count.limit")),
+		IsLimitSet:         hasOwnLimit || bounds.isSet("group.share.delivery.count.limit"),
 		ForcesRecordLimit:  r.get("moldau.queue.acquire.mode") == "record_limit",
 		HasDeadLetterTopic: trim(l.Resource["errors.deadletterqueue.topic.name"]) != "",
 		Backoff:            backoff,

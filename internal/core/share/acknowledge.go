@@ -161,8 +161,7 @@ func (p *Partition) checkAcknowledgements(member Member, a Acknowledgements) err
 	return errcode.None
 }
 
-// acknowledge applies one acknowledgement to a locked span. giveUp makes the records dead letters,
-// or archives them if the group has no dead-letter topic.
+// acknowledge applies one acknowledgement to a locked span.
 func (p *Partition) acknowledge(s *span, ackType int8, a *Acknowledgements) {
 	p.markUnwritten()
 	p.stats.Acknowledged[ackType] += s.size()

@@ -27,14 +27,22 @@ type DeadLetter struct {
 }
 
 // giveUp ends the deliveries of records that were not accepted. If the group has a dead-letter
-// topic, they stay unfinished until their dead letters are written (INV-Q1).
+// topic, they stay unfinished until their dead letters are written (INV-Q1). Otherwise only a
+// rejection or a limit that the user has set discards them.
 func (p *Partition) giveUp(s *span, cause Cause) {
 	p.markUnwritten()
-	if !p.config.HasDeadLetterTopic {
+	switch {
+	case p.config.HasDeadLetterTopic:
+		p.awaitDeadLetter(s, cause)
+	case cause == Rejected || p.config.IsLimitSet:
 		p.stats.Discarded += s.size()
 		s.finish(staterecord.Archived)
-		return
+	default:
+		p.keepFailed(s)
 	}
+}
+
+func (p *Partition) awaitDeadLetter(s *span, cause Cause) {
 	s.unlock()
 	s.state = staterecord.Archiving
 	s.cause = cause

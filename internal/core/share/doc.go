@@ -14,7 +14,7 @@
 //
 // A change takes effect in memory at once and is never rolled back. It gets a Version, and the
 // response that reveals it waits until IsWritten. A write with an unknown outcome is simply
-// followed by one that holds the whole state. Only a queue with a large state ever writes less.
+// followed by one that holds the whole state. Only a partition with a large state ever writes less.
 //
 // Acquisitions and renewals wait too, although locks are not stored. Their write proves that no
 // newer leader has read the state. A deposed leader therefore cannot deliver a record that its

@@ -52,8 +52,8 @@ type Version uint64
 // markUnwritten gives the state a new version, which NextWrite returns until it is stored.
 func (p *Partition) markUnwritten() { p.version++ }
 
-// Configure applies changed settings. Existing locks keep their deadlines. Records that await a
-// dead letter are archived if the group no longer has a dead-letter topic.
+// Configure applies changed settings. Existing locks keep their deadlines. If the group no longer
+// has a dead-letter topic, the records that await a dead letter are treated as if it never had one.
 func (p *Partition) Configure(now time.Time, c config.ShareDelivery) {
 	p.Tick(now)
 	if c == p.config {
@@ -78,7 +78,7 @@ func (p *Partition) Configure(now time.Time, c config.ShareDelivery) {
 func (p *Partition) applyConfig(s *span) {
 	switch {
 	case s.state == staterecord.Archiving && !p.config.HasDeadLetterTopic:
-		p.giveUp(s, s.cause) // archives the records instead of awaiting their dead letters
+		p.giveUp(s, s.cause)
 	case s.state == staterecord.Available && s.deliveryCount > 0 && s.due != 0: // the backoff may be shorter now
 		s.due = p.dueIn(min(s.due-p.now, p.retryWait(&s.status)))
 	}
@@ -146,7 +146,7 @@ func (p *Partition) dueIn(wait time.Duration) time.Duration {
 // fail ends a delivery that did not succeed (G-52).
 func (p *Partition) fail(s *span) {
 	if s.deliveryCount >= p.config.DeliveryLimit {
-		p.giveUp(s, LimitReached) // makes them dead letters, or archives them
+		p.giveUp(s, LimitReached)
 		return
 	}
 	p.markUnwritten()

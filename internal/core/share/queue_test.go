@@ -147,3 +147,16 @@ func TestHighMemberLimitKeepsFetchesLarge(t *testing.T) {
 		}
 	}
 }
+
+func TestStuckRecordsDoNotStopAPlainGroup(t *testing.T) {
+	q := newTestQueue(t, func(c *config.ShareDelivery) {
+		c.IsQueue = false
+		c.HasDeadLetterTopic = false
+		c.LocksMax = 100
+	})
+	q.produce(500, "key")
+	q.work(Release)
+	if count, first := q.p.Stuck(); count != 500 || first != 0 || q.p.Stats().Discarded != 0 {
+		t.Errorf("%d records from offset %d on are stuck: %+v", count, first, q.p.Stats())
+	}
+}

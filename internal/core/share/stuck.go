@@ -9,7 +9,8 @@ import (
 // A record is stuck once members have closed their sessions during its last delivery stuckAfter
 // times. Either it makes its consumers shut down, or they fail for another reason. The leader cannot
 // tell, so the record never becomes a dead letter. It is delivered alone and after a growing wait,
-// the records after it are delivered meanwhile, and Stuck reports it.
+// the records after it are delivered meanwhile, and Stuck reports it. A record that has used up its
+// deliveries is stuck too, if it can neither become a dead letter nor be discarded.
 const (
 	stuckAfter = 3
 
@@ -45,15 +46,28 @@ func (p *Partition) handBack(s *span) {
 	}
 }
 
+// keepFailed grants the last delivery again, after a growing wait.
+func (p *Partition) keepFailed(s *span) {
+	s.unlock()
+	s.cause = 0
+	s.deliveryCount = p.config.DeliveryLimit - 1
+	s.handBacks = min(max(s.handBacks+1, stuckAfter), handBacksMax)
+	s.due = p.dueIn(p.retryWait(&s.status))
+}
+
 // retryWait returns how long records wait after a delivery that did not succeed, at most.
 func (p *Partition) retryWait(s *status) time.Duration {
 	if s.hasOwnWait {
 		return DelayMax
 	}
-	if s.isStuck() {
-		return min(stuckWaitMin<<(s.handBacks-stuckAfter), stuckWaitMax)
+	if !s.isStuck() {
+		return p.backoff(s.deliveryCount)
 	}
-	return p.backoff(s.deliveryCount)
+	wait := min(stuckWaitMin<<(s.handBacks-stuckAfter), stuckWaitMax)
+	if !p.config.HasDeadLetterTopic && !p.config.IsLimitSet { // it may have failed
+		wait = max(wait, p.backoff(p.config.DeliveryLimit))
+	}
+	return wait
 }
 
 // Stuck returns the number of stuck records, and the lowest offset among them if there are any.

@@ -7,7 +7,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/staterecord"
 )
 
-// updates lets a queue with a large state write only its changes. The coordinator merges them by
+// updates lets a partition with a large state write only its changes. The coordinator merges them by
 // Kafka's rule: an offset keeps the highest delivery count, then the highest state, and then the
 // latest batch. After a change that this cannot express, the whole state is written.
 type updates struct {
@@ -23,7 +23,8 @@ func (u *updates) stop() { u.budget = 0 }
 // updateBudget spreads the cost of writing the whole state over as many changes as it has spans.
 func (p *Partition) updateBudget() int {
 	isSmall := p.total.spanCount <= p.pageSpans/4
-	if isSmall || !p.config.IsQueue {
+	mayGrowLarge := p.config.IsQueue || p.total.stuck > 0
+	if isSmall || !mayGrowLarge {
 		return 0
 	}
 	return p.total.spanCount

@@ -35,7 +35,10 @@ func (p *Partition) windowLimits() (soft, hard int64) {
 	if p.config.IsQueue {
 		return lookAhead, lookAheadMax
 	}
-	return int64(p.config.LocksMax), windowMax
+	// Stuck records may stay until retention ends them, and must not stop the others. Each can be
+	// followed by a finished span.
+	extra := min(2*p.total.stuck, lookAhead-windowMax)
+	return int64(p.config.LocksMax) + extra, windowMax + extra
 }
 
 // usage counts what some spans have in the window.

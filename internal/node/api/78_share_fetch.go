@@ -18,7 +18,7 @@ package api
 // one, if they have at least two more than the caller. Otherwise the response is
 // SHARE_SESSION_LIMIT_REACHED. With the epoch -2147483648 a request counts as a session only while
 // it runs, and its locks outlive the connection. A member of a queue may get fewer records, and
-// wait less, than it asks for (G-55).
+// wait less, than it asks for (G-55). The default of share.isolation.level is read_committed.
 
 import (
 	"strings"

@@ -8,6 +8,8 @@ package api
 // continues the session that ShareFetch has opened, or closes it with epoch -1.
 // Version notes: v2 adds the renewal of locks (KIP-1222).
 // Differs from Apache: A former leader answers NOT_LEADER_OR_FOLLOWER and names the current one.
+// Without a dead-letter topic, a record is discarded only if it is rejected, or at a delivery limit that
+// the group or the broker sets. Otherwise it is retried at intervals from 1 second to 15 minutes.
 // Closing a session never uses up the last delivery of a record. The epoch -2147483648 acknowledges
 // records that were fetched without a session.
 

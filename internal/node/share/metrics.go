@@ -62,8 +62,8 @@ func (m *Manager) stuckWarnings() []string {
 	if total == 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf("records of share groups whose consumers keep closing instead of acknowledging "+
-		"them: %d; fix the consumers, or let them reject the records (%s)", total, slices.Min(places))}
+	return []string{fmt.Sprintf("records of share groups that keep failing, or whose consumers keep "+
+		"closing: %d; fix the consumers, or let them reject the records (%s)", total, slices.Min(places))}
 }
 
 // blockageWarnings has one warning for each queue that is blocked in some partition.
@@ -80,7 +80,7 @@ func (m *Manager) blockageWarnings() []string {
 	return slices.Sorted(maps.Values(byQueue))
 }
 
-// stuck counts the records during whose last allowed delivery members keep closing their sessions,
+// stuck counts the records whose last allowed delivery is granted again and again,
 // and returns the lowest offset among them.
 func (sp *sharePartition) stuck() (count int64, first moldau.Offset) {
 	sp.withState(func(state *share.Partition, _ time.Time) { count, first = state.Stuck() })
@@ -154,7 +154,7 @@ func (m *Manager) WriteMetrics(w *metric.Writer) {
 	w.Counter("moldau_share_records_dead_lettered_total", "Records that were archived after their dead letter",
 		total.DeadLettered)
 	w.Counter("moldau_share_records_discarded_total",
-		"Records that failed in a share group without a dead-letter topic", total.Discarded)
+		"Records that a share group without a dead-letter topic has given up", total.Discarded)
 	w.Counter("moldau_share_records_expired_total",
 		"Offsets that were deleted from the log before a share group had finished them", total.Expired)
 	w.Counter("moldau_share_invalid_delays_total", "Records of queues whose delay header is malformed or too long",
@@ -234,7 +234,7 @@ func (m *Manager) WriteBlockingMetrics(w *metric.Writer) {
 		func(q queueGauges) float64 { return float64(q.Delayed) })
 	write("awaiting_dead_letter_records", "Failed records whose dead letters are not written yet",
 		func(q queueGauges) float64 { return float64(q.AwaitingDeadLetter) })
-	write("stuck_records", "Records during whose last delivery members keep closing their sessions",
+	write("stuck_records", "Records that are retried at growing intervals after their last attempt",
 		func(q queueGauges) float64 { return float64(q.stuck) })
 	write("expired_records", "Offsets that were deleted unfinished since the group's offsets were last set",
 		func(q queueGauges) float64 { return float64(q.Expired) })
