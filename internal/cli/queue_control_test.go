@@ -41,3 +41,21 @@ func TestCommandTimesOutAfterTheLockDuration(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 }
+
+func TestJobWithALongDelayRunsOnlyAfterARedrive(t *testing.T) {
+	s := newQueueShell(t, 1)
+	s.do("queue create jobs")
+	s.mustRun("late\n", "produce", "jobs", "-H", "moldau.delay.ms=3600000")
+	s.mustRun("next\n", "produce", "jobs")
+	if r := s.work("--max 1", "cat"); strings.TrimSpace(r.stdout) != "next" {
+		t.Errorf("%+v", r)
+	}
+	s.awaitCounts("jobs", "dead=1")
+	if got := s.do("queue dead-letters jobs"); !strings.Contains(got, "exceeds 15 minutes") {
+		t.Error(got)
+	}
+	s.do("queue redrive jobs")
+	if r := s.work("--max 1", "cat"); strings.TrimSpace(r.stdout) != "late" {
+		t.Errorf("%+v", r)
+	}
+}

@@ -79,12 +79,15 @@ func listDeadLetters(ctx context.Context, c *command.CLI, name string, limit int
 
 func formatDeadLetter(c *command.CLI, topic string, r admin.Record, origin *queue.LetterOrigin) ([]byte, error) {
 	if c.Output != "json" {
-		reason := "failed"
-		if origin.Rejected {
-			reason = "rejected"
+		reason := fmt.Sprint("failed at attempt ", origin.Attempts)
+		switch {
+		case origin.Rejected:
+			reason = fmt.Sprint("rejected at attempt ", origin.Attempts)
+		case origin.HasInvalidDelay:
+			reason = "its delay is malformed or exceeds 15 minutes"
 		}
-		return fmt.Appendf(nil, "offset %d of %s-%d, %s at attempt %d: key %.40q, value %.100q\n",
-			origin.Offset, origin.Topic, origin.Partition, reason, origin.Attempts, r.Key, r.Value), nil
+		return fmt.Appendf(nil, "offset %d of %s-%d, %s: key %.40q, value %.100q\n",
+			origin.Offset, origin.Topic, origin.Partition, reason, r.Key, r.Value), nil
 	}
 	letter := &kgo.Record{
 		Topic:     topic,

@@ -16,17 +16,20 @@ type LetterOrigin struct {
 	Partition int32  `json:"partition"`
 	Offset    int64  `json:"offset"`
 	Attempts  int16  `json:"attempts"`
-	Rejected  bool   `json:"rejected"` // otherwise it has used up its attempts
+	Rejected  bool   `json:"rejected"` // otherwise it has used up its attempts, or had none
+	// HasInvalidDelay means that it was never delivered, because its delay is malformed or too long.
+	HasInvalidDelay bool `json:"invalidDelay,omitempty"`
 }
 
 // NewLetterOrigin returns the part of an origin that is shown to users.
 func NewLetterOrigin(origin dlq.Origin) *LetterOrigin {
 	return &LetterOrigin{
-		Topic:     origin.Topic,
-		Partition: origin.Partition,
-		Offset:    int64(origin.Offset),
-		Attempts:  origin.DeliveryCount,
-		Rejected:  origin.Message == dlq.Rejected,
+		Topic:           origin.Topic,
+		Partition:       origin.Partition,
+		Offset:          int64(origin.Offset),
+		Attempts:        origin.DeliveryCount,
+		Rejected:        origin.Message == dlq.Rejected,
+		HasInvalidDelay: origin.Message == dlq.InvalidDelay,
 	}
 }
 

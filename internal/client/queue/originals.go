@@ -222,13 +222,16 @@ func (r *redrive) readCopy(ctx context.Context, l deadLetter) (copied *kgo.Recor
 			problem = "is too large to be republished here; use the command line"
 			return true
 		}
-		_, headers, err := dlq.Parse(found.Headers)
+		origin, headers, err := dlq.Parse(found.Headers)
 		if err != nil || found.LeaderEpoch != l.epoch { // another record has taken the letter's offset
 			return true
 		}
 		codec = found.Codec
 		copied = &kgo.Record{Key: bytes.Clone(found.Key), Value: bytes.Clone(found.Value)}
 		for _, h := range headers {
+			if origin.Message == dlq.InvalidDelay && string(h.Key) == record.DelayHeader {
+				continue // the copy would be a dead letter again
+			}
 			copied.Headers = append(copied.Headers, kgo.RecordHeader{Key: string(h.Key), Value: bytes.Clone(h.Value)})
 		}
 		return true

@@ -190,6 +190,8 @@ func (b *Builder) origin() dlq.Origin {
 	switch b.Waiting[0].Cause {
 	case share.LimitReached:
 		o.Message = dlq.LimitExceeded
+	case share.InvalidDelay:
+		o.Message = dlq.InvalidDelay
 	case share.ReportedAsGap:
 		o.Message = dlq.ReportedAsGap
 	default:

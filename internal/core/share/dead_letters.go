@@ -16,6 +16,11 @@ const (
 	LimitReached Cause = 2
 	// ReportedAsGap means that a consumer acknowledged the offset of a record as having none.
 	ReportedAsGap Cause = 3
+	// InvalidDelay means that the record's DelayHeader is malformed or exceeds DelayMax.
+	InvalidDelay Cause = 4
+
+	// wasRedriven marks an available record whose DelayHeader no longer counts.
+	wasRedriven Cause = 5
 )
 
 // A DeadLetter is a range of records that each await a dead letter (KIP-1191). They were in the log
@@ -34,6 +39,8 @@ func (p *Partition) giveUp(s *span, cause Cause) {
 	switch {
 	case p.config.HasDeadLetterTopic:
 		p.awaitDeadLetter(s, cause)
+	case cause == InvalidDelay:
+		s.status = status{} // the next examination holds it
 	case cause == Rejected || p.config.IsLimitSet:
 		p.stats.Discarded += s.size()
 		s.finish(staterecord.Archived)
@@ -46,6 +53,7 @@ func (p *Partition) awaitDeadLetter(s *span, cause Cause) {
 	s.unlock()
 	s.state = staterecord.Archiving
 	s.cause = cause
+	s.isHeld = false
 	s.handBacks = 0       // counts returns from closed sessions, for which records are reported as stuck
 	s.version = p.version // of the write that will store this change; at least 1
 }

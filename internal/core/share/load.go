@@ -98,6 +98,9 @@ func (p *Partition) restoredStatus(b staterecord.StateBatch) status {
 			}
 		}
 	default:
+		if Cause(b.Cause) == wasRedriven {
+			s.cause = wasRedriven
+		}
 		// HandBacks counts the sessions that were closed during the records' last delivery.
 		s.handBacks = min(max(b.HandBacks, 0), handBacksMax)
 		// A backoff goes on, but no longer than a whole one: the last leader's clock may have been

@@ -79,6 +79,8 @@ func (p *Partition) applyConfig(s *span) {
 	switch {
 	case s.state == staterecord.Archiving && !p.config.HasDeadLetterTopic:
 		p.giveUp(s, s.cause)
+	case s.isHeld && p.config.HasDeadLetterTopic:
+		p.giveUp(s, InvalidDelay)
 	case s.state == staterecord.Available && s.deliveryCount > 0 && s.due != 0: // the backoff may be shorter now
 		s.due = p.dueIn(min(s.due-p.now, p.retryWait(&s.status)))
 	}
@@ -151,6 +153,7 @@ func (p *Partition) fail(s *span) {
 	}
 	p.markUnwritten()
 	s.unlock()
+	s.cause = 0
 	s.handBacks = 0 // it counts only deliveries in a row that end with a closed session
 	s.due = p.dueIn(p.backoff(s.deliveryCount))
 }

@@ -160,7 +160,7 @@ func (s *status) waitReason() (reason waitReason, waits bool) {
 		return waitsForDeadLetter, true
 	case s.state != staterecord.Available || s.isReady():
 		return 0, false
-	case s.due == 0:
+	case s.due == 0 && !s.isHeld:
 		return waitsForKey, true
 	case s.deliveryCount > 0:
 		return waitsForBackoff, true

@@ -155,8 +155,8 @@ func TestStuckRecordsDoNotStopAPlainGroup(t *testing.T) {
 		c.LocksMax = 100
 	})
 	q.produce(500, "key")
-	q.work(Release)
-	if count, first := q.p.Stuck(); count != 500 || first != 0 || q.p.Stats().Discarded != 0 {
-		t.Errorf("%d records from offset %d on are stuck: %+v", count, first, q.p.Stats())
+	q.work(func(moldau.Offset) int8 { return Release })
+	if count, first := q.Stuck(); count != 500 || first != 0 || q.Stats().Discarded != 0 {
+		t.Errorf("%d records from offset %d on are stuck: %+v", count, first, q.Stats())
 	}
 }

@@ -30,9 +30,9 @@ func parseDelay(value []byte) (delay time.Duration, problem string) {
 	ms, err := strconv.ParseUint(whole, 10, 32)    // the maximum if it is out of range
 	switch {
 	case errors.Is(err, strconv.ErrSyntax):
-		return 0, "is not milliseconds in decimal digits, and counts as none"
+		return 0, "is not milliseconds in decimal digits"
 	case ms > uint64(DelayMax.Milliseconds()):
-		return DelayMax, "exceeds 15 minutes, and counts as that"
+		return 0, "exceeds 15 minutes"
 	}
 	return time.Duration(ms) * time.Millisecond, ""
 }
@@ -65,15 +65,41 @@ func (p *Partition) applyDelay(s *span, d recordDelay) {
 	if s.isExamined || s.state != staterecord.Available || s.deliveryCount > 0 {
 		return
 	}
+	if d.problem != "" {
+		p.refuseDelay(s, d)
+		return
+	}
 	var age time.Duration
 	if d.timestamp > 0 && d.timestamp < p.clusterTime {
 		age = saturate.Millis(p.clusterTime - d.timestamp)
 	}
 	s.due = p.dueIn(d.delay - age)
-	if d.problem != "" {
-		p.stats.InvalidDelays++
-		p.delayWarning = fmt.Sprintf("the header %s at offset %d %s", record.DelayHeader, d.offset, d.problem)
+}
+
+// refuseDelay keeps a record from running earlier than its producer has meant it to. Only a redrive
+// delivers it.
+func (p *Partition) refuseDelay(s *span, d recordDelay) {
+	if s.first < p.start || s.cause == wasRedriven {
+		return
 	}
+	p.stats.InvalidDelays++
+	p.delayWarning = fmt.Sprintf("the header %s at offset %d %s", record.DelayHeader, d.offset, d.problem)
+	if p.config.HasDeadLetterTopic {
+		p.giveUp(s, InvalidDelay)
+	} else {
+		s.isHeld = true
+	}
+}
+
+// Held returns the number of records that have an invalid delay and cannot become dead letters, and the
+// lowest offset among them if there are any.
+func (p *Partition) Held() (count int64, first moldau.Offset) {
+	for s := range p.where(func(s *summary) bool { return s.held > 0 }) {
+		if s.isHeld {
+			return p.total.held, s.first
+		}
+	}
+	return 0, 0
 }
 
 // DelayWarning describes the last invalid DelayHeader since Load, or is empty.

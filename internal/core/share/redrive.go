@@ -66,7 +66,10 @@ func (p *Partition) redrive(offset moldau.Offset) RedriveStop {
 		case s.state == staterecord.Archiving, s.state == staterecord.Archived && !hasRoom:
 			stop = RedriveLater
 		case s.state == staterecord.Archived:
-			s.status = status{} // available, and never delivered
+			s.status = status{}                        // available, and never delivered
+			if p.config.IsQueue && offset >= p.start { // below it, every unfinished record was redriven
+				s.cause = wasRedriven
+			}
 		}
 	})
 	p.updateDerivedState()

@@ -39,7 +39,7 @@ import (
 //	redrive OFFSET…
 //	writes off|on                  hold back writes; by default one follows each command
 //	wait DURATION, set-clock DURATION
-//	stored, counts, stuck          print the stored state; print Counts; print Stuck
+//	stored, counts, stuck, held    print the stored state; print Counts; print Stuck; print Held
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		var s *script
@@ -161,6 +161,8 @@ func (s *script) request(command string, args []string) string {
 		return fmt.Sprint(s.p.Purge(s.now, s.offset(args[0])))
 	case "locks":
 		return fmt.Sprint(s.p.OldestLocks(10))
+	case "held":
+		return fmt.Sprint(s.p.Held())
 	case "stuck":
 		return fmt.Sprint(s.p.Stuck())
 	case "cancel":

@@ -34,7 +34,7 @@ type status struct {
 	firstDeliverySize int32
 	deliveryCount     int16 // including the current delivery
 	state             staterecord.DeliveryState
-	cause             Cause // why the records become dead letters; only in the state Archiving
+	cause             Cause // why the records become dead letters; only in the state Archiving, or wasRedriven
 	// handBacks counts how often a member has closed its session during the last delivery that the
 	// limit allows. That delivery is granted again each time, and after a few times only after a
 	// growing wait.
@@ -42,6 +42,7 @@ type status struct {
 	extensions int8 // how often ExtendLocks has restarted the lock
 	hasOwnWait bool // due was named by a release, in place of the backoff
 	isExamined bool // a read of the log has found the records, with their keys and timestamps
+	isHeld     bool // has an invalid delay, and cannot become a dead letter
 	isBlocked  bool // waits for another record with its key
 }
 
@@ -57,7 +58,7 @@ func (s *status) isSkipped() bool { return s.state == staterecord.Archived && s.
 
 // isReady reports whether nothing is known of the records themselves that prevents a delivery.
 func (s *status) isReady() bool {
-	return s.state == staterecord.Available && s.due == 0 && !s.isBlocked
+	return s.state == staterecord.Available && s.due == 0 && !s.isBlocked && !s.isHeld
 }
 
 func (s *status) isSent() bool { return s.sent != nil }

@@ -22,6 +22,7 @@ type summary struct {
 	archiving   int64
 	deadLetters int64 // those of archiving whose dead letters may be produced
 	stuck       int64
+	held        int64
 	complete    int64 // finished, from the start offset on
 
 	usage usage
@@ -72,6 +73,9 @@ func (sum *summary) addSpan(s *span, start moldau.Offset) {
 	if s.isStuck() {
 		sum.stuck += s.size()
 	}
+	if s.isHeld {
+		sum.held += s.size()
+	}
 }
 
 func (sum *summary) add(other *summary) {
@@ -83,6 +87,7 @@ func (sum *summary) add(other *summary) {
 	sum.archiving += other.archiving
 	sum.deadLetters += other.deadLetters
 	sum.stuck += other.stuck
+	sum.held += other.held
 	sum.complete += other.complete
 	sum.usage.add(other.usage)
 }

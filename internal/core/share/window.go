@@ -111,6 +111,7 @@ func scanSettingsOf(c config.ShareDelivery) scanSettings {
 func (s *status) forgetExamination() {
 	s.isExamined = false
 	s.isBlocked = false
+	s.isHeld = false
 	s.key = 0
 	if s.state == staterecord.Available && s.deliveryCount == 0 {
 		s.due = 0

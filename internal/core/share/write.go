@@ -53,7 +53,7 @@ func (p *Partition) addWholeState(state *staterecord.ShareState) {
 	state.Batches = make([]staterecord.StateBatch, 0, min(p.total.spanCount, p.pageSpans))
 	for s := range p.where(anyPage) {
 		b := p.storedForm(s)
-		isUndelivered := b.State == staterecord.Available && b.DeliveryCount == 0 && b.Holder == 0
+		isUndelivered := b.State == staterecord.Available && b.DeliveryCount == 0 && b.Holder == 0 && b.Cause == 0
 		switch {
 		case s.first < p.start && !s.isFinished(): // an operator has made them deliverable again
 			state.Redriven = appendBatch(state.Redriven, b)

@@ -19,6 +19,8 @@ package api
 // SHARE_SESSION_LIMIT_REACHED. With the epoch -2147483648 a request counts as a session only while
 // it runs, and its locks outlive the connection. A member of a queue may get fewer records, and
 // wait less, than it asks for (G-55). The default of share.isolation.level is read_committed.
+// A queue does not deliver a record whose header moldau.delay.ms is malformed or exceeds 15 minutes. It
+// becomes a dead letter, or is held if there is no dead-letter topic.
 
 import (
 	"strings"

@@ -20,7 +20,8 @@ const warnAfter = 15 * time.Second
 
 // Warnings says why members of share groups do not receive records from this broker.
 func (m *Manager) Warnings() []string {
-	return slices.Concat(m.sessionWarnings(), m.stateWarnings(), m.stuckWarnings(), m.blockageWarnings())
+	return slices.Concat(m.sessionWarnings(), m.stateWarnings(), m.stuckWarnings(), m.delayWarnings(),
+		m.blockageWarnings())
 }
 
 func (m *Manager) sessionWarnings() []string {
@@ -50,10 +51,26 @@ func (m *Manager) stateWarnings() []string {
 }
 
 func (m *Manager) stuckWarnings() []string {
+	return m.recordWarnings((*share.Partition).Stuck, "records of share groups that keep failing, or whose consumers "+
+		"keep closing", "fix the consumers, or let them reject the records")
+}
+
+func (m *Manager) delayWarnings() []string {
+	return m.recordWarnings((*share.Partition).Held, "jobs that are not delivered because their delay is invalid",
+		"give the queue a dead-letter topic and redrive them, or purge it")
+}
+
+// recordWarnings has one warning if find counts any records in the loaded share partitions.
+func (m *Manager) recordWarnings(
+	find func(*share.Partition) (count int64, first moldau.Offset), problem, remedy string,
+) []string {
 	var total int64
 	var places []string
 	for _, sp := range m.sharePartitions() {
-		if count, first := sp.stuck(); count > 0 {
+		var count int64
+		var first moldau.Offset
+		sp.withState(func(state *share.Partition, _ time.Time) { count, first = find(state) })
+		if count > 0 {
 			total += count
 			place := fmt.Sprintf("group %.100q at offset %d of %s", sp.key.Group, first, sp.replica.Name)
 			places = append(places, place)
@@ -62,8 +79,7 @@ func (m *Manager) stuckWarnings() []string {
 	if total == 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf("records of share groups that keep failing, or whose consumers keep "+
-		"closing: %d; fix the consumers, or let them reject the records (%s)", total, slices.Min(places))}
+	return []string{fmt.Sprintf("%s: %d; %s (%s)", problem, total, remedy, slices.Min(places))}
 }
 
 // blockageWarnings has one warning for each queue that is blocked in some partition.

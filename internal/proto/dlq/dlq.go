@@ -44,6 +44,7 @@ const (
 	Rejected      = "Offset rejected by client."
 	LimitExceeded = "Offset delivery count exceeded the threshold."
 	ReportedAsGap = "Offset acknowledged as a gap by client, although it has a record."
+	InvalidDelay  = "The header moldau.delay.ms is malformed or exceeds 15 minutes."
 )
 
 // The values of MissingHeader.
@@ -65,7 +66,7 @@ type Origin struct {
 	Offset        moldau.Offset
 	Group         string
 	DeliveryCount int16
-	Message       string // Rejected, LimitExceeded or ReportedAsGap
+	Message       string // Rejected, LimitExceeded, ReportedAsGap or InvalidDelay
 
 	// IsCopy means that the dead letter has the key, value and headers of the original, whose timestamp
 	// is Timestamp. It is false for Apache Kafka's copies, which are incomplete.

@@ -62,7 +62,8 @@ type StateBatch struct {
 
 	// AvailableAt is when the backoff of available records ends, or 0.
 	AvailableAt moldau.Timestamp
-	// Cause says why the records are archiving. core/share defines the values other than 0.
+	// Cause says why the records are archiving, or that available ones were redriven.
+	// core/share defines the values other than 0.
 	Cause int8
 	// HandBacks is how often a member has closed its session during the final delivery that the
 	// limit allows. That delivery is granted again each time, and a high count delays it.

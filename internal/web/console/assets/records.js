@@ -288,9 +288,9 @@ async function download(query, records) {
 const timestamp = (record) =>
   record.timestamp === -1 ? muted('No timestamp') : time(record.timestamp, { withMilliseconds: true });
 
-const originCells = ({ topic, partition, offset, attempts, rejected }) => [
+const originCells = ({ topic, partition, offset, attempts, rejected, invalidDelay }) => [
   `${topic}-${partition} at ${offset}`,
-  rejected ? 'Rejected' : `Failed ${plural(attempts, 'time')}`,
+  (invalidDelay && 'Invalid delay') || (rejected ? 'Rejected' : `Failed ${plural(attempts, 'time')}`),
 ];
 
 function recordRow(page, query, record, toggleColumn) {
