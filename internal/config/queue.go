@@ -21,6 +21,12 @@ func IsQueue(groupConfigs map[string]string) bool {
 	return trim(groupConfigs["moldau.queue.topics"]) != ""
 }
 
+// QueueTopics returns the topics of a queue, given the configs that are set on its share group.
+func QueueTopics(groupConfigs map[string]string) []string {
+	r := reader{layers: Layers{Resource: groupConfigs}, scope: ScopeGroup}
+	return r.list(DeadLetterSourcesKey)
+}
+
 // isQueueLockDuration reports whether a key is the lock duration of a group that is a queue.
 func (l Layers) isQueueLockDuration(key string) bool {
 	return key == LockDurationKey && IsQueue(l.Resource)

@@ -86,6 +86,17 @@ func (p *Partition) hasRoomToRedrive(offset moldau.Offset) bool {
 	return p.weigh(p.total.usage) < hard
 }
 
+// FirstUnfinished returns the offset below which all records are finished. It lies below the start offset
+// while a redriven record is unfinished.
+func (p *Partition) FirstUnfinished() moldau.Offset {
+	for s := range p.within(0, p.start) {
+		if !s.isFinished() {
+			return s.first
+		}
+	}
+	return p.start
+}
+
 // redriven returns the number of unfinished records below the start offset.
 func (p *Partition) redriven() int64 {
 	var n int64

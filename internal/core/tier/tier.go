@@ -39,6 +39,8 @@ type Log struct {
 	// is counted in both tiers.
 	Sealed      []LocalSegment
 	ActiveBytes int64
+	// HeldFrom, unless it is nil, is the first offset that RetentionMs must not delete.
+	HeldFrom *moldau.Offset
 }
 
 // Uploads returns the segments that are due for upload, in the order in which they must be committed.
@@ -84,7 +86,8 @@ func (l *Log) RetentionStart(now time.Time, confirmed bool) moldau.Offset {
 		remaining -= s.Bytes
 		byTime := confirmed && l.RetentionMs >= 0 && now.UnixMilli()-int64(max(s.Time, s.RetainedFrom)) > l.RetentionMs
 		bySize := l.RetentionBytes >= 0 && remaining >= l.RetentionBytes
-		if !byTime && !bySize {
+		isHeld := l.HeldFrom != nil && s.End > *l.HeldFrom
+		if (!byTime || isHeld) && !bySize {
 			return false
 		}
 		start = max(start, s.End)

@@ -21,7 +21,7 @@ const warnAfter = 15 * time.Second
 // Warnings says why members of share groups do not receive records from this broker.
 func (m *Manager) Warnings() []string {
 	return slices.Concat(m.sessionWarnings(), m.stateWarnings(), m.stuckWarnings(), m.delayWarnings(),
-		m.blockageWarnings())
+		m.blockageWarnings(), m.holdWarnings())
 }
 
 func (m *Manager) sessionWarnings() []string {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldau/moldau/internal/core/share"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/replication/partition"
 	"github.com/moldau/moldau/internal/node/share/deadletter"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/staterecord"
@@ -41,6 +42,10 @@ type runner struct {
 	nextUpkeep      time.Time
 	nextObservation time.Time // of the log end, for a group with a delay
 
+	// position tells retention what a queue has finished. It is nil for a plain share group.
+	position     *partition.QueuePosition
+	stopTracking func()
+
 	delayWarning     string // that was logged last
 	nextDelayWarning time.Time
 }
@@ -60,6 +65,7 @@ func (sp *sharePartition) run() {
 		nextUpkeep:     sp.now().Add(upkeepInterval),
 	}
 	defer r.letters.Close()
+	defer r.withdrawPosition()
 	timer := sp.manager.opt.Env.Clock.NewTimer(upkeepInterval)
 	defer timer.Stop()
 	for {
@@ -97,6 +103,7 @@ func (r *runner) step() time.Time {
 		r.wantsCheck.Store(true)
 		r.closeIfUnused()
 		r.update(r.observeLog)
+		r.skipHeldMarkers(now)
 	}
 	if r.wantsConfig.Swap(false) {
 		r.reconfigure()
@@ -105,6 +112,7 @@ func (r *runner) step() time.Time {
 		r.startCheck()
 	}
 	r.warnOfDelays(now)
+	r.reportPosition()
 	next := r.nextUpkeep
 	if at, ok := r.observeArrivals(now); ok && at.Before(next) {
 		next = at

@@ -37,6 +37,8 @@ type Retention struct {
 	Ms, Bytes int64
 	// FromWrite keeps a segment for Ms after its last record was written, however old its timestamps are.
 	FromWrite bool
+	// HeldFrom, unless it is nil, is the first offset that Ms must not delete.
+	HeldFrom *moldau.Offset
 	// IgnoreFuture makes a segment with a timestamp in the future expire by the time of its last
 	// append. That is right if the deletion removes only a copy of the records.
 	IgnoreFuture bool

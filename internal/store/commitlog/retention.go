@@ -178,7 +178,7 @@ func (l *Log) countDeletable(
 		switch {
 		case err != nil:
 			return 0, nil, transientIfOutOfDescriptors(err)
-		case expired:
+		case expired && (r.HeldFrom == nil || end.next <= *r.HeldFrom):
 			reason = &res.ByTime
 		case r.Bytes >= 0 && excess >= end.pos:
 			reason = &res.BySize

@@ -92,6 +92,7 @@ func (p *Partition) deleteLocked(before moldau.Offset) (moldau.Offset, error) {
 // DeleteObsoleteFiles deletes their files. An I/O error takes the partition offline. For a tiered
 // topic, it only removes the segments below the log start offset and rolls an idle segment.
 func (p *Partition) ApplyRetention(now time.Time) (result RetentionResult, err error) {
+	p.noteExpiry(now)
 	result.RetentionResult, err = p.deleteSegments(func(log *commitlog.Log) (commitlog.RetentionResult, error) {
 		from, first := p.restorableOffsetsLocked(log, now)
 		applied, err := p.applyRetentionLocked(log, now)

@@ -103,6 +103,7 @@ type Partition struct {
 	// These fields need no mutex.
 	stats      *TopicStats
 	watchers   watchers
+	holds      queueHolds
 	unverified atomic.Bool // the log is from lost metadata, and has not been compared with a leader's
 	hasCopied  atomic.Bool // since its last sync, the follower has received records that were already committed
 	// faults holds damage that leaves the partition online.

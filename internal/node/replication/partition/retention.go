@@ -20,6 +20,7 @@ func (p *Partition) retentionLocked(now time.Time) commitlog.Retention {
 	}
 	r := p.Settings().Log.Retention()
 	r.RollBelowStart = true // trimmed records may be secret, and must not wait for the next roll
+	r.HeldFrom = p.heldFrom()
 	if !p.clusterClock().Confirms(now) {
 		r.Ms = -1 // nothing expires by age until another node's clock agrees
 	}

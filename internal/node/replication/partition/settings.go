@@ -39,6 +39,8 @@ type Settings struct {
 	Schemas         config.SchemaValidation  // whether the schema IDs of produced records are checked
 	Mirror          *metadata.TopicMirror    // nil unless a mirror has created the topic
 	Restoration     *staterecord.Restoration // nil unless the topic was deleted and restored
+	// Queues are the share groups whose unfinished records retention.ms must not delete.
+	Queues []string
 	// UndeleteRetention is how long the topic's deleted records are set aside; 0 if they are not.
 	UndeleteRetention time.Duration
 	// UndeleteProducer is nil unless an undelete is copying records into the topic with this producer.

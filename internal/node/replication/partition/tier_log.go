@@ -33,6 +33,7 @@ func (p *Partition) TierLog() (l tier.Log, epoch ident.LeaderEpoch, ok bool, err
 			Start:         p.LogStart(),
 			HighWatermark: p.HighWatermark(),
 			LastStable:    p.LastStableOffset(),
+			HeldFrom:      p.heldFrom(),
 		}
 		if s.Log.DeleteEnabled {
 			l.RetentionMs = s.Log.RetentionMs

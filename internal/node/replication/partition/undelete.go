@@ -102,6 +102,7 @@ func (p *Partition) awaitsRestorableExpiryLocked(log *commitlog.Log, now time.Ti
 	}
 	byTime := s.Log.Retention()
 	byTime.Bytes = -1
+	byTime.HeldFrom = p.heldFrom()
 	end, _ := log.StartAfterDeletion(now, p.HighWatermark(), byTime) // the start after an error
 	return end > log.Start()
 }
@@ -110,7 +111,8 @@ func (p *Partition) awaitsRestorableExpiryLocked(log *commitlog.Log, now time.Ti
 // if the retention had not been shortened. If a segment cannot be read, none counts as such.
 func (p *Partition) ordinaryExpiryEndLocked(log *commitlog.Log, r commitlog.Retention, now time.Time) moldau.Offset {
 	limits := p.mu.shortening.Ordinary(limitsOf(r), now, p.Settings().UndeleteRetention)
-	if limits.Ms >= 0 && log.Start() < log.End() {
+	mayBeHeld := len(p.Settings().Queues) > 0 // so that overdue records are no sign of a mistake
+	if limits.Ms >= 0 && log.Start() < log.End() && !mayBeHeld {
 		newest, written, err := log.FirstSegmentTimes()
 		oldest := replica.OldestSegment{Newest: newest, Written: written, IsOwn: log.EpochAt(log.Start()) == p.Epoch()}
 		if err != nil || oldest.IsOverdue(limits.Ms, now) {

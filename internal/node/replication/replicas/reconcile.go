@@ -45,6 +45,7 @@ func (m *Manager) Reconcile(delta *metadata.Delta) {
 		case metadata.Reconfigure:
 			m.warnOfShortenings(delta, s.Resource)
 			rec.reconfigure(s.Resource)
+			rec.reconfigureQueueTopics(delta.Old, s.Resource)
 		}
 	}
 	if topicsDeleted {
@@ -62,6 +63,7 @@ type reconciler struct {
 	image    *metadata.Image
 	live     *config.Broker                 // cached result of brokerConfig
 	settings map[string]*partition.Settings // by topic
+	queues   map[string][]string            // cached results of queuesOf
 	logs     *logmanager.Update
 }
 

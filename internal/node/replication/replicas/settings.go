@@ -22,7 +22,7 @@ func (rec *reconciler) topicSettings(topic string) *partition.Settings {
 	if s := rec.settings[topic]; s != nil {
 		return s
 	}
-	s := rec.manager.resolveSettings(rec.image, topic, rec.brokerConfig())
+	s := rec.manager.resolveSettings(rec.image, topic, rec.brokerConfig(), rec.queuesOf(topic))
 	// An internal topic without a setting of its own flushes every write while any user topic does.
 	// flushingTopics holds those.
 	followsUserTopics := ident.IsInternalTopic(topic) && flushOverride(rec.image, topic) == ""
@@ -127,7 +127,9 @@ func (m *Manager) warnOfShortenings(delta *metadata.Delta, r metadata.Resource) 
 }
 
 // resolveSettings converts a topic's config into partition settings.
-func (m *Manager) resolveSettings(im *metadata.Image, topic string, live *config.Broker) *partition.Settings {
+func (m *Manager) resolveSettings(
+	im *metadata.Image, topic string, live *config.Broker, queues []string,
+) *partition.Settings {
 	t := m.config.Topic(im, topic)
 	if topic == ident.ShareTopic { // only its coordinators know which records are obsolete
 		t.CleanupPolicy = config.CleanupDelete
@@ -203,6 +205,9 @@ func (m *Manager) resolveSettings(im *metadata.Image, topic string, live *config
 		s.UndeleteProducer = new(ident.ProducerID(t.UndeleteProducer))
 	} else if !ident.IsClusterTopic(topic) {
 		s.UndeleteRetention = live.UndeleteRetention
+	}
+	if t.IsRetentionInherited && s.Log.Retention().Ms >= 0 {
+		s.Queues = queues
 	}
 	if t.CompressionType != "producer" {
 		s.Checks.Compression = compression(t)
