@@ -87,3 +87,9 @@ var hiddenGroupKeys = []keyDef{
 	{"streams.task.offset.interval.ms", TypeInt, "60000", atLeast(1), clusterWide, implemented,
 		"Interval at which the members of this streams group report their task offsets, in milliseconds."},
 }
+
+// hiddenTopicKeys are listed by DescribeConfigs only if they are set.
+var hiddenTopicKeys = []keyDef{
+	{InheritedRetentionKey, TypeLong, "-1", atLeast(-1), clusterWide, implemented,
+		"Set by a mirror: a retention.ms of this value is a default of the source, and deletes no unfinished job."},
+}

@@ -15,6 +15,10 @@ const (
 // QueueAttemptsMax takes the place of group.share.max.delivery.count.limit for a queue.
 const QueueAttemptsMax = 1000
 
+// InheritedRetentionKey is the topic config with which a mirror marks a retention.ms that the source's
+// topic only inherits. It holds that value, so a later change of retention.ms ends its effect.
+const InheritedRetentionKey = "moldau.inherited.retention.ms"
+
 // IsQueue reports whether the configs that are set on a share group make it a queue. Other share
 // groups behave as in Kafka.
 func IsQueue(groupConfigs map[string]string) bool {

@@ -37,7 +37,7 @@ var tables = map[Scope]table{
 	ScopeBroker: newTable(ScopeBroker,
 		slices.Concat(logKeys, networkKeys, securityKeys, authorizationKeys, clusterKeys,
 			groupCoordinatorKeys, tierKeys), hiddenKeys),
-	ScopeTopic:         newTable(ScopeTopic, topicKeys, nil /* hidden */),
+	ScopeTopic:         newTable(ScopeTopic, topicKeys, hiddenTopicKeys),
 	ScopeGroup:         newTable(ScopeGroup, groupKeys, hiddenGroupKeys),
 	ScopeClientMetrics: newTable(ScopeClientMetrics, clientMetricsKeys, nil /* hidden */),
 }

@@ -51,7 +51,7 @@ type Topic struct {
 	TimestampBeforeMaxMs   int64
 	TimestampAfterMaxMs    int64
 	RetentionMs            int64 // -1: no limit
-	IsRetentionInherited   bool  // RetentionMs is a default of the brokers
+	IsRetentionInherited   bool  // RetentionMs is a default of the brokers, or of those of a mirror's source
 	RetentionBytes         int64 // per partition; negative: no limit
 	SegmentBytes           int32
 	SegmentMs              int64
@@ -107,7 +107,7 @@ func ResolveTopic(l Layers) (Topic, error) {
 		TimestampBeforeMaxMs:   r.i64("message.timestamp.before.max.ms"),
 		TimestampAfterMaxMs:    r.i64("message.timestamp.after.max.ms"),
 		RetentionMs:            r.i64("retention.ms"),
-		IsRetentionInherited:   l.Resource["retention.ms"] == "",
+		IsRetentionInherited:   l.Resource["retention.ms"] == "" || r.i64("retention.ms") == r.i64(InheritedRetentionKey),
 		RetentionBytes:         r.i64("retention.bytes"),
 		SegmentBytes:           r.i32("segment.bytes"),
 		SegmentMs:              r.i64("segment.ms"),

@@ -50,6 +50,7 @@ func compareSettings(source, local TopicSettings, defaults []config.Layers) (dif
 		brokerKey, ownDefault, defaultDiffers := c.differingDefault(defaults)
 		switch {
 		case strings.HasSuffix(c.Name, ".throttled.replicas"): // they belong to a reassignment
+		case c.Name == config.InheritedRetentionKey: // it belongs to the mirror
 		case i < 0 && c.IsSetOnTopic:
 			differences = append(differences, fmt.Sprintf("%s is %s in the source and unknown here", c.Name, c.Value))
 		case i >= 0 && local.Configs[i].Value != c.Value:

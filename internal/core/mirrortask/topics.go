@@ -10,6 +10,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/connectorname"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/staterecord"
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // StateTopic holds the state of the mirrors' tasks, which copy topics, configs and group offsets
@@ -87,6 +88,20 @@ func TopicConfigs(
 		}
 	}
 	return wanted
+}
+
+// MarkInheritedRetention notes in wanted, the result of TopicConfigs, if its retention.ms is only a default of
+// the source. The copy would otherwise delete the unfinished jobs of its queues after a failover. Nodes of the
+// first releases do not know the mark.
+func MarkInheritedRetention(wanted map[string]string, source []SourceConfig, im *metadata.Image) {
+	isOwn := slices.ContainsFunc(source, func(c SourceConfig) bool { return c.Name == "retention.ms" && c.IsSetOnTopic })
+	value, isSet := wanted["retention.ms"]
+	switch {
+	case im.Feature(wire.MoldauVersionFeature) < wire.MoldauVersionSecond:
+		delete(wanted, config.InheritedRetentionKey)
+	case isSet && !isOwn && value != "-1":
+		wanted[config.InheritedRetentionKey] = value
+	}
 }
 
 // ConfigChanges returns the changes that give a topic with the local configs the wanted ones. A nil value

@@ -73,11 +73,11 @@ func newStandby(t *testing.T, sourceConfigs ...string) *standby {
 }
 
 // startStandby returns a cluster that knows the source of the mirror m, which does not exist yet.
-func startStandby(t *testing.T, source *cluster.Cluster) *standby {
+func startStandby(t *testing.T, source *cluster.Cluster, configs ...string) *standby {
 	file := filepath.Join(t.TempDir(), "source.properties")
 	must(t, os.WriteFile(file, []byte("bootstrap.servers="+source.Addrs()[0]), 0o600))
 	return &standby{
-		Cluster: startCluster(t, cluster.Options{Configs: []string{"moldau.mirror.m.config=" + file}}),
+		Cluster: startCluster(t, cluster.Options{Configs: append(configs, "moldau.mirror.m.config="+file)}),
 		t:       t,
 		source:  source,
 	}

@@ -189,6 +189,7 @@ func (t *task) copyTopic(
 	withSchemas := t.findings().isFromMoldau()
 	resource := metadata.Resource{Type: staterecord.TopicResource, Name: name}
 	configs := mirrortask.TopicConfigs(described, t.opt.Image().Config(resource), t.opt.Defaults(), withSchemas)
+	mirrortask.MarkInheritedRetention(configs, described, t.opt.Image())
 	if t.lacksPartitions(name, source) {
 		err := t.change(ctx, wire.MirrorChange{
 			Op:             wire.AddMirrorTopic,

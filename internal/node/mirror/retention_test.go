@@ -1,0 +1,55 @@
+package mirror_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/queue"
+	"github.com/moldau/moldau/internal/proto/mirrorctl"
+	"github.com/moldau/moldau/internal/testkit/cluster"
+)
+
+// The topic "plain" shows when retention has run: it gets a record that is younger than the job.
+func TestStandbyAndFailoverKeepUnfinishedJobs(t *testing.T) {
+	t.Parallel()
+	const checks = "log.retention.check.interval.ms=50"
+	source := startCluster(t, cluster.Options{Configs: []string{"log.retention.ms=200", checks}})
+	client := connect(t, source)
+	_, err := queue.Create(t.Context(), admin.NewClient(client), queue.Spec{Name: "g", Topic: "t"})
+	must(t, err)
+	must(t, client.ProduceSync(t.Context(), &kgo.Record{Topic: "t"}).FirstErr())
+
+	s := startStandby(t, source, checks)
+	local := connect(t, s.Cluster)
+	s.syncUntil("the job and the queue are copied", func() bool {
+		ends, _ := kadm.NewClient(local).ListEndOffsets(t.Context(), "t")
+		configs, _ := admin.NewClient(local).DescribeConfigs(t.Context(), kmsg.ConfigResourceTypeGroupConfig, "g", nil, false)
+		return ends["t"][0].Offset == 1 && admin.ConfigValue(configs, "moldau.queue.topics") == "t"
+	})
+	_, err = kadm.NewClient(local).CreateTopic(t.Context(), 1, 1, map[string]*string{"retention.ms": new("400")}, "plain")
+	must(t, err)
+	start := func(topic string) int64 {
+		starts, err := kadm.NewClient(local).ListStartOffsets(t.Context(), topic)
+		must(t, err)
+		return starts[topic][0].Offset
+	}
+	expectJob := func(when string) {
+		r := &kgo.Record{Topic: "plain", Timestamp: time.Now()}
+		must(t, local.ProduceSync(t.Context(), r).FirstErr())
+		patiently.Until(t, "retention has run", func() bool { return start("plain") > r.Offset })
+		if start("t") != 0 {
+			t.Fatalf("the job is deleted %s", when)
+		}
+	}
+	expectJob("on the standby")
+	must(t, s.send(mirrorctl.Command{Action: mirrorctl.Failover}))
+	patiently.UntilNoError(t, "the topic is writable", func() error {
+		return local.ProduceSync(t.Context(), &kgo.Record{Topic: "t"}).FirstErr()
+	})
+	expectJob("after the failover")
+}
