@@ -82,8 +82,8 @@ func TestUndeleteReplacesNewerTopic(t *testing.T) {
 
 func TestUndeleteByPattern(t *testing.T) {
 	s := shellWithFreeSpace(t, 1<<29)
-	s.expectOutput("topic create a-empty a-old b -p 2 -c retention.ms=1d", 0, "")
-	s.mustRun(`{"value":"old","timestamp":"2020-01-01T00:00:00Z"}`, "produce", "a-old", "--json")
+	s.expectOutput("topic create a-empty a-old b -p 2 -c retention.ms=1d -c cleanup.policy=compact,delete", 0, "")
+	s.mustRun(`{"key":"k","value":"old","timestamp":"2020-01-01T00:00:00Z"}`, "produce", "a-old", "--json")
 	s.expectOutput("topic delete a-empty a-old b", 0, "")
 	s.expectOutput("topic undelete --regex a-.*", exitFailed, "retention of a-old(.|\n)*-c retention.ms=-1")
 	s.expectOutput("topic undelete a-old -c retention.ms=2d", exitFailed, "would immediately delete")

@@ -55,6 +55,8 @@ var intentionalDifferences = map[string]string{
 	"socket.receive.buffer.bytes": "OS buffer autotuning cut the CPU per GB produced by an eighth",
 	"socket.send.buffer.bytes":    "100 KiB limits a client at a round trip of 80 ms to 5 MB/s",
 
+	"share.isolation.level": "a job of an aborted transaction must not run",
+
 	"replica.fetch.response.max.bytes": "a fifth of the memory per fetcher, at the same throughput",
 }
 

@@ -31,6 +31,7 @@ func TestResolveTopic(t *testing.T) {
 		TimestampBeforeMaxMs:   math.MaxInt64,
 		TimestampAfterMaxMs:    3600000,
 		RetentionMs:            604800000,
+		IsRetentionInherited:   true,
 		RetentionBytes:         -1,
 		SegmentBytes:           1 << 30,
 		SegmentMs:              604800000,

@@ -12,18 +12,18 @@ func TestResolveShareDelivery(t *testing.T) {
 		Resource: map[string]string{
 			"share.record.lock.duration.ms":    "1000",
 			"share.partition.max.record.locks": "2000000000",
-			"share.isolation.level":            "read_committed",
+			"share.isolation.level":            "read_uncommitted",
 			"moldau.queue.backoff.ms":          "600000",
 			"moldau.queue.order":               "key",
 		},
 		Static: map[string]string{"group.share.delivery.count.limit": "7"},
 	})
 	want := ShareDelivery{
-		ReadCommitted:     true,
 		LockDuration:      15 * time.Second,
 		LocksMax:          4000,
 		MayRenew:          true,
 		DeliveryLimit:     7,
+		IsLimitSet:        true,
 		Backoff:           10 * time.Minute,
 		BackoffMax:        10 * time.Minute,
 		BackoffMultiplier: 2,

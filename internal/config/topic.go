@@ -87,6 +87,7 @@ type SchemaValidation struct{ Keys, Values bool }
 // defaults for those keys, so that an existing log can still be opened.
 func ResolveTopic(l Layers) (Topic, error) {
 	r := reader{layers: l, scope: ScopeTopic}
+	isMarkedInherited := r.i64("retention.ms") == r.i64(InheritedRetentionKey)
 	t := Topic{
 		CompressionType:        r.get("compression.type"),
 		CompressionGzipLevel:   int(r.i32("compression.gzip.level")),
@@ -107,7 +108,7 @@ func ResolveTopic(l Layers) (Topic, error) {
 		TimestampBeforeMaxMs:   r.i64("message.timestamp.before.max.ms"),
 		TimestampAfterMaxMs:    r.i64("message.timestamp.after.max.ms"),
 		RetentionMs:            r.i64("retention.ms"),
-		IsRetentionInherited:   l.Resource["retention.ms"] == "" || r.i64("retention.ms") == r.i64(InheritedRetentionKey),
+		IsRetentionInherited:   l.Resource["retention.ms"] == "" || isMarkedInherited,
 		RetentionBytes:         r.i64("retention.bytes"),
 		SegmentBytes:           r.i32("segment.bytes"),
 		SegmentMs:              r.i64("segment.ms"),

@@ -94,7 +94,9 @@ func TopicConfigs(
 // the source. The copy would otherwise delete the unfinished jobs of its queues after a failover. Nodes of the
 // first releases do not know the mark.
 func MarkInheritedRetention(wanted map[string]string, source []SourceConfig, im *metadata.Image) {
-	isOwn := slices.ContainsFunc(source, func(c SourceConfig) bool { return c.Name == "retention.ms" && c.IsSetOnTopic })
+	isOwn := slices.ContainsFunc(source, func(c SourceConfig) bool {
+		return c.Name == "retention.ms" && c.IsSetOnTopic
+	})
 	value, isSet := wanted["retention.ms"]
 	switch {
 	case im.Feature(wire.MoldauVersionFeature) < wire.MoldauVersionSecond:

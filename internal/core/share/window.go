@@ -37,7 +37,7 @@ func (p *Partition) windowLimits() (soft, hard int64) {
 	}
 	// Stuck records may stay until retention ends them, and must not stop the others. Each can be
 	// followed by a finished span.
-	extra := min(2*p.total.stuck, lookAhead-windowMax)
+	extra := min(p.total.stuck+min(p.total.stuck, p.total.usage.finishedSpans), lookAhead-windowMax)
 	return int64(p.config.LocksMax) + extra, windowMax + extra
 }
 

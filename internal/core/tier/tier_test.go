@@ -7,6 +7,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/record"
 )
 
 // testLog has 100 bytes per 10 offsets: [0, 20) is remote, [20, 50) is sealed and 50 bytes are in the
@@ -28,7 +29,7 @@ func remoteSegment(base moldau.Offset, timestamp moldau.Timestamp) metadata.Remo
 		End:          base + 10,
 		Bytes:        100,
 		MaxTimestamp: timestamp,
-		Modified:     t0 + 2500,
+		Modified:     record.AgesFrom(timestamp, t0+2500),
 		Epoch:        3,
 		Nonce:        7,
 	}
@@ -78,6 +79,12 @@ func TestRetentionStart(t *testing.T) {
 		{"no limits", func(*Log) {}, 0},
 		{"at the time limit", func(l *Log) { l.RetentionMs = 5000 }, 0},
 		{"past the time limit", func(l *Log) { l.RetentionMs = 4999 }, 10},
+		{"an old timestamp, written recently", func(l *Log) {
+			imported := remoteSegment(0, t0-9000)
+			imported.Modified = t0 + 1000
+			l.Remote = remoteLog(0, imported)
+			l.RetentionMs = 5000
+		}, 0},
 		{"segments that were never uploaded", func(l *Log) { l.RetentionMs = 1500 }, 40},
 		{"not above the high watermark", func(l *Log) { l.RetentionMs, l.HighWatermark = 0, 39 }, 30},
 		{"size of both tiers", func(l *Log) { l.RetentionBytes = 450 }, 10},

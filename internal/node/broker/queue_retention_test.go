@@ -17,7 +17,7 @@ const holdWarning = `queue "g" keeps unfinished jobs past the retention of topic
 
 func (c *shareFetchTest) expectStartAfterAMinute(want moldau.Offset) {
 	c.t.Helper()
-	time.Sleep(time.Minute)
+	<-time.After(time.Minute)
 	if start := c.replicaOn(c.leader("t", 0), "t").LogStart(); start != want {
 		c.t.Fatalf("the log starts at %d, want %d", start, want)
 	}
@@ -30,15 +30,15 @@ func TestRetentionKeepsUnfinishedJobs(t *testing.T) {
 		c.expectStartAfterAMinute(0)
 		c.produceBatch("t", 0, 2, 1)
 		c.stop(1)
-		time.Sleep(time.Minute)
+		<-time.After(time.Minute)
 		c.start(1) // the first retention check precedes the load of the state
 		c.expectStartAfterAMinute(0)
 		c.expectPage(1, "/healthz", holdWarning)
 
 		c.configureGroup("moldau.queue.paused=false")
 		a := c.member("a")
-		a.send(a.newFetch(time.Second))
-		a.expectResponse("p0 0-3 #1")
+		a.expectFetch("p0 0-1 #1")
+		a.expectFetch("p0 2-3 #1")
 		a.expectAcknowledge(errcode.None, ackRange(0, 2, share.Accept))
 		c.expectStartAfterAMinute(2)
 		a.expectAcknowledge(errcode.None, ackRange(3, 3, share.Accept))

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -297,11 +298,12 @@ func TestUndeleteAfterMistypedRetention(t *testing.T) {
 			c.must(txn.BeginTransaction())
 			c.write(txn, 0, 30*day)
 		}
+		time.Sleep(30 * time.Second)
 		c.write(c.producer(), 0, 0)
 		c.must(good.EndTransaction(c.context(), kgo.TryCommit))
 		c.must(bad.EndTransaction(c.context(), kgo.TryAbort))
 		all := c.committed("t")[0]
-		c.setRetention(day)
+		c.setRetention(25 * time.Second)
 		c.expectCommitted("t", map[int32][]string{0: all[6:]})
 		c.undeleteAs("old")
 		c.expectCommitted("old", map[int32][]string{0: all[:6]})
@@ -385,6 +387,7 @@ func TestForgottenRetentionSetting(t *testing.T) {
 		c.createTopic("t", 1, 1)
 		c.write(c.producer(), 0, 365*day)
 		want := c.committed("t")
+		segment := filepath.Join(c.replicaOn(1, "t").Log().Dir(), "00000000000000000000.log")
 
 		added := c.addNode("moldau.join=10.0.0.1:9092")
 		c.launch(added)
@@ -394,6 +397,7 @@ func TestForgottenRetentionSetting(t *testing.T) {
 
 		c.stop(1)
 		c.node(1).config = slices.DeleteFunc(c.node(1).config, func(s string) bool { return s == "log.retention.hours=-1" })
+		c.must(c.node(1).Disk.SetModTime(segment, time.Now().Add(-365*day)))
 		c.start(1)
 		time.Sleep(3 * time.Second)
 		c.undeleteAs("old")

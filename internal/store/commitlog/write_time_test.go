@@ -1,10 +1,11 @@
-package commitlog
+package commitlog_test
 
 import (
 	"testing"
 	"time"
 
 	"github.com/moldau/moldau"
+	. "github.com/moldau/moldau/internal/store/commitlog"
 )
 
 func TestOldRecordStaysForTheRetention(t *testing.T) {

@@ -29,7 +29,7 @@ func followGuide(t *testing.T, setup, guide, check, want string) {
 	follow(t, startShell(t, root, readerEnvironment(t, root)), steps)
 }
 
-// The records are years old, and only the broker's config keeps them.
+// The timestamps of the records are years old.
 func TestRestoreOneTopic(t *testing.T) {
 	const setup = `moldau topic create orders -p 1
 printf '{"value":{"order":%d},"timestamp":1600000000000}\n' 1 2 3 | moldau produce orders --json

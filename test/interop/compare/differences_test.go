@@ -200,6 +200,8 @@ var intended = []difference{
 		"2|3", "1", "the defaults of the internal topics depend on the number of brokers"},
 	{kmsg.DescribeConfigs, "configs: a broker", `.*\[inter\.broker\.protocol\.version\]`, "nothing", "",
 		"Kafbat UI turns off features unless it finds a version"},
+	{kmsg.DescribeConfigs, "configs: a group", `.*\[share\.isolation\.level\].*`, "read_uncommitted", "read_committed",
+		"a job of an aborted transaction must not run"},
 	{kmsg.DescribeConfigs, "configs: a (broker|group)", `.*\[moldau\..*\]`, "nothing", "", "Moldau-specific configs"},
 	{kmsg.DescribeConfigs, "configs: a broker",
 		`.*\[(super\.users|allow\.everyone\.if\.no\.acl\.found)\]`, "nothing", "",
