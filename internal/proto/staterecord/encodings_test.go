@@ -3,11 +3,21 @@ package staterecord
 import (
 	"fmt"
 	"math"
+	"reflect"
 	"testing"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/testkit/golden"
 )
+
+func flagsOf(r Record) (flags []reflect.Value) {
+	for _, value := range reflect.ValueOf(r).Elem().Fields() {
+		if value.Kind() == reflect.Bool && value.CanSet() {
+			flags = append(flags, value)
+		}
+	}
+	return flags
+}
 
 func TestEncodings(t *testing.T) {
 	t.Parallel()
@@ -33,6 +43,13 @@ func TestEncodings(t *testing.T) {
 		golden.Fill(r)
 		for version := range kind.newest + 1 {
 			all[fmt.Sprintf("metadata type %d version %d", typ, version)] = appendVersion(nil, r, version)
+		}
+		// A sample has only true values, so two flags could change places unnoticed.
+		for i, flag := range flagsOf(r) {
+			if i > 0 {
+				flag.SetBool(false)
+				all[fmt.Sprintf("metadata type %d without flag %d", typ, i)] = appendVersion(nil, r, kind.newest)
+			}
 		}
 	}
 	for kind := range GroupKind(math.MaxInt16) {
