@@ -32,7 +32,8 @@ to start, so the command asks for confirmation.`,
 			}
 			if len(rises) == 0 {
 				return c.Print(rises, func(w io.Writer) {
-					fmt.Fprintln(w, "nothing to finalize: all features are at their highest levels")
+					fmt.Fprintln(w, "nothing to finalize: all features are at the highest levels of the release that "+
+						"the nodes run; 'moldau cluster info' shows it")
 				})
 			}
 			if dryRun {
