@@ -57,6 +57,9 @@ var intentionalDifferences = map[string]string{
 
 	"share.isolation.level": "a job of an aborted transaction must not run",
 
+	"flush.messages":              "a power loss must not take acknowledged records",
+	"log.flush.interval.messages": "as flush.messages",
+
 	"replica.fetch.response.max.bytes": "a fifth of the memory per fetcher, at the same throughput",
 }
 

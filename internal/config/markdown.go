@@ -69,7 +69,7 @@ func essentialSections() []essentialSection {
 			{"retention.bytes", "Limit the size of each partition. The oldest records are deleted, even if unread."},
 			{"cleanup.policy", "Set `compact` to keep the latest record of each key instead."},
 			{"max.message.bytes", "Raise it for larger records, together with the limit of the producers."},
-			{"flush.messages", "Set 1 if records must survive a power loss of all replicas. Writes become slower."},
+			{"flush.messages", "Set it above 1 only if speed matters more than the last seconds before a power loss."},
 			{"remote.storage.enable", "Set `true`, and `local.retention.ms`, to move old records to the bucket."},
 		}},
 	}

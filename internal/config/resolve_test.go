@@ -20,7 +20,7 @@ func TestResolveTopic(t *testing.T) {
 		CompressionZstdLevel:   3,
 		DeleteRetentionMs:      86400000,
 		FileDeleteDelayMs:      60000,
-		FlushMessages:          math.MaxInt64,
+		FlushMessages:          1,
 		FlushMs:                math.MaxInt64,
 		IndexIntervalBytes:     4096,
 		MaxDecompressedBytes:   2147483639,

@@ -27,6 +27,12 @@ const (
 	LogAppendTime TimestampType = 1
 )
 
+// The topic config and the broker config that let a topic acknowledge records before they are on disk.
+const (
+	FlushMessagesKey       = "flush.messages"
+	BrokerFlushMessagesKey = "log.flush.interval.messages"
+)
+
 // Topic holds the topic configs that this broker implements. As in Kafka, times are in milliseconds
 // and sizes in bytes. A default of math.MaxInt64 means "never".
 type Topic struct {
@@ -38,6 +44,7 @@ type Topic struct {
 	DeleteRetentionMs      int64
 	FileDeleteDelayMs      int64
 	FlushMessages          int64 // 1: sync every write before acknowledging it
+	IsFlushMessagesSet     bool  // at any level
 	FlushMs                int64
 	IndexIntervalBytes     int32
 	MaxDecompressedBytes   int32 // per record in a compressed batch
@@ -95,7 +102,8 @@ func ResolveTopic(l Layers) (Topic, error) {
 		CompressionZstdLevel:   int(r.i32("compression.zstd.level")),
 		DeleteRetentionMs:      r.i64("delete.retention.ms"),
 		FileDeleteDelayMs:      r.i64("file.delete.delay.ms"),
-		FlushMessages:          r.i64("flush.messages"),
+		FlushMessages:          r.i64(FlushMessagesKey),
+		IsFlushMessagesSet:     l.Resource[FlushMessagesKey] != "" || r.isSet(BrokerFlushMessagesKey),
 		FlushMs:                r.i64("flush.ms"),
 		IndexIntervalBytes:     r.i32("index.interval.bytes"),
 		MaxDecompressedBytes:   r.i32("max.decompressed.message.bytes"),

@@ -19,6 +19,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/staterecord"
+	"github.com/moldau/moldau/internal/store/journal"
 	"github.com/moldau/moldau/internal/store/objectstore/memstore"
 )
 
@@ -42,10 +43,11 @@ type broker struct {
 	shareSequence int64       // of its latest request to the share coordinator
 	markers       markerPause // holds back markers, so that a snapshot of all offsets splits no transaction
 
-	directory *partition.Directory
-	flusher   *partition.Flusher // never run: each replica schedules its own syncs as events
-	stats     partition.TopicStats
-	store     *memstore.Store // nil without tiered storage
+	directory   *partition.Directory
+	flusher     *partition.Flusher     // never run: each replica schedules its own syncs as events
+	groupCommit *partition.GroupCommit // nor is this run
+	stats       partition.TopicStats
+	store       *memstore.Store // nil without tiered storage
 
 	isrCheckPending bool
 }
@@ -75,6 +77,7 @@ func newBroker(n *node) *broker {
 	}, timeouts.heartbeat)
 	// A partition calls this when it needs the checkpoint files written, as before a truncation.
 	b.directory.Checkpoint = func(p *partition.Partition) { b.replica(p.Name).scheduleCheckpoint() }
+	b.openJournal()
 	b.startCoordinators()
 	b.startMonitor()
 	n.every(timeouts.lag/2, b.scheduleISRCheck)
@@ -192,6 +195,9 @@ func (b *broker) stop() {
 	}
 	if err := b.metadataLog.Close(); err != nil {
 		b.scheduler.failf("%s cannot close its metadata log: %v", b.name, err)
+	}
+	if clean {
+		b.failOnJournal(journal.Discard(b.env.FS, b.directory.Path))
 	}
 	b.machine.disk.clean = clean
 	b.exit()

@@ -28,6 +28,7 @@ const (
 	replicasReplaced
 	compactions
 	tornWrites
+	journalReplays
 	snapshotsInstalled
 	reassignmentsCompleted
 	voterSetsChanged
@@ -117,6 +118,7 @@ func (c counter) String() string {
 		replicasReplaced:       "damaged replicas replaced",
 		compactions:            "compactions",
 		tornWrites:             "torn writes recovered",
+		journalReplays:         "logs completed from the journal",
 		snapshotsInstalled:     "metadata snapshots installed",
 		reassignmentsCompleted: "reassignments ended",
 		voterSetsChanged:       "voter sets changed",

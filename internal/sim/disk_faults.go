@@ -184,10 +184,14 @@ func (sim *simulation) electWithoutUnreadableReplicas() {
 	}
 }
 
-// hasUnreadableELRMember reports whether a running member of the ELR has failed to open its log.
+// hasUnreadableELRMember reports whether a running member of the ELR has failed to open its log, or one of the
+// last known ELR has given up a damaged log, as it may while its metadata is behind.
 func (sim *simulation) hasUnreadableELRMember(tp moldau.TopicPartition, p *metadata.Partition) bool {
-	return slices.ContainsFunc(p.ReassignmentAndELR().ELR, func(id ident.BrokerID) bool {
+	isOffline := func(id ident.BrokerID) bool {
 		b := sim.machines[id].broker()
 		return b != nil && b.replica(tp) != nil && b.replica(tp).IsOffline()
-	})
+	}
+	isGivenUp := func(id ident.BrokerID) bool { return !sim.committed.ReplicaOnline(p, id) }
+	eligible := p.ReassignmentAndELR()
+	return slices.ContainsFunc(eligible.ELR, isOffline) || slices.ContainsFunc(eligible.LastKnownELR, isGivenUp)
 }

@@ -235,7 +235,7 @@ func (sim *simulation) checkReplicas(b *broker) {
 			sim.failf("INV-R8: the log of %v on broker %d starts at offset %d, although no records were deleted",
 				r.Name, b.id, r.LogStart())
 		}
-		r.synced = max(r.synced, r.log.RecoveryPoint())
+		r.synced = max(r.synced, r.log.Durable())
 		committedBefore := l.end
 		if r.HighWatermark() > r.verified {
 			sim.verifyCommitted(r)

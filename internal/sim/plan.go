@@ -72,7 +72,7 @@ func drawPlan(s *scheduler) plan {
 		dedicated:          s.chance(0.3),
 		brokers:            pick(s, 1, 2, 3, 3, 3, 3, 4, 4, 4, 5),
 		partitions:         pick(s, 1, 2, 3),
-		synced:             s.chance(0.35),
+		synced:             s.chance(0.6),
 		lossy:              s.chance(0.1),
 		retention:          s.chance(0.25),
 		segmentBytes:       pick(s, 1<<10, 4<<10, 1<<20),

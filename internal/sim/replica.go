@@ -15,6 +15,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/staterecord"
 	"github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/store/journal"
 )
 
 // localReplica is a partition on a simulated broker. Its methods do the work of a real broker's log
@@ -38,7 +39,7 @@ type localReplica struct {
 	// verified is the offset below which the checker has compared the log with the ledger, and
 	// checkedEnd the log end offset at the last check.
 	verified, checkedEnd moldau.Offset
-	synced               moldau.Offset // the highest recovery point that the checker has seen
+	synced               moldau.Offset // the highest durable offset that the checker has seen
 
 	tasks         tierTasks         // the tiered storage work in progress
 	checkedStart  moldau.Offset     // the local log start offset at the checker's last look
@@ -47,6 +48,7 @@ type localReplica struct {
 
 // storedLog is the location of a log and its checkpointed offsets.
 type storedLog struct {
+	id                           journal.LogID
 	dir                          string
 	recoveryPoint, highWatermark moldau.Offset
 	logStart                     moldau.Offset          // -1 if it is not checkpointed
@@ -63,7 +65,9 @@ func (b *broker) ensureReplica(id ident.TopicID, tp moldau.TopicPartition) *loca
 	d := b.machine.disk
 	if d.logs[tp] == nil {
 		d.created++
-		d.logs[tp] = &storedLog{dir: fmt.Sprintf("/%v.%d", tp, d.created), logStart: -1}
+		logID := journal.LogID{Topic: id, Partition: tp.Partition}
+		b.failOnJournal(b.groupCommit.Journal.Forget(logID))
+		d.logs[tp] = &storedLog{id: logID, dir: fmt.Sprintf("/%v.%d", tp, d.created), logStart: -1}
 	}
 	r := &localReplica{
 		Partition:     partition.New(tp, id, b.directory, b.flusher, &b.stats, b.settings(tp.Topic)),
@@ -241,13 +245,13 @@ func (r *localReplica) runPendingWork() {
 	if !p.synced && !coordinatorSyncs {
 		syncEnd = min(syncEnd, r.syncedMarkersEnd)
 	}
-	if r.log.RecoveryPoint() >= syncEnd {
+	if r.log.Durable() >= syncEnd {
 		return
 	}
 	r.syncing = true
 	r.afterDiskWrite(func() {
 		r.syncing = false
-		r.failOn(r.Flush(), "sync")
+		r.sync()
 	})
 }
 
@@ -290,7 +294,7 @@ func (b *broker) maintainLogs() {
 }
 
 func (r *localReplica) compact() {
-	r.failOn(r.FlushIfDirty(), "sync")
+	r.failOn(r.Flush(), "sync")
 	r.checkpoint()
 	if r.broker.dead {
 		return

@@ -44,6 +44,7 @@ type devOptions struct {
 	mirrorTopics []string
 
 	untilStdinCloses bool
+	isTemporary      bool // dir is removed on exit
 }
 
 // NewDev returns the command that runs a local cluster.
@@ -58,8 +59,8 @@ The console is on port 9644, the schema registry on 8081 and HTTP access on 8082
 those are free. To move one, --set its listener, which the first broker then gets.
 With --port 0, all of these get free ports, which a restart with the same --dir keeps.
 
-The data is removed on exit unless --dir is given. The environment does not configure
-the brokers; use --set, which applies to all of them. Topics with
+Unless --dir is given, the data is removed on exit, and no write waits for the disk. The
+environment does not configure the brokers; use --set, which applies to all. Topics with
 remote.storage.enable=true move their segments to the subdirectory "remote". New groups
 start without the usual delay of three seconds.
 
@@ -105,8 +106,8 @@ broker's host:port for metrics), clusterId, dir, ready and readyMs.`,
 
 // runDev runs the cluster until ctx is done or a broker fails.
 func runDev(ctx context.Context, c *command.CLI, o devOptions) (err error) {
-	temporary := o.dir == ""
-	if temporary {
+	o.isTemporary = o.dir == ""
+	if o.isTemporary {
 		if o.dir, err = os.MkdirTemp("", "moldau-dev-"); err != nil {
 			return err
 		}
@@ -157,7 +158,7 @@ func runDev(ctx context.Context, c *command.CLI, o devOptions) (err error) {
 		}
 		wasReady = ctx.Err() == nil
 		if wasReady {
-			printDevReady(c, brokers, o.dir, temporary)
+			printDevReady(c, brokers, o.dir, o.isTemporary)
 		}
 		return nil
 	})
@@ -314,6 +315,9 @@ func devBrokerOptions(c *command.CLI, o devOptions, listeners devListeners) ([]b
 		// The environment is a broker's access to the network and to files. The brokers share the
 		// process's limit of open files.
 		e := env.Real()
+		if o.isTemporary {
+			e.FS = env.Temporary{FS: e.FS}
+		}
 		files := e.FilesMax() / o.brokers
 		e.Net = boundNet{Net: e.Net, bound: append(slices.Collect(maps.Values(ownAPIs)), listeners.brokers[i])}
 		e.FilesMax = func() int { return files }

@@ -2,6 +2,7 @@ package storage
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"path/filepath"
 
@@ -10,6 +11,8 @@ import (
 	"github.com/moldau/moldau/internal/cli/command"
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/humanize"
+	"github.com/moldau/moldau/internal/store/logdir"
 	"github.com/moldau/moldau/internal/tools/logtool"
 )
 
@@ -28,9 +31,44 @@ work on Apache Kafka's log directories.`
 	return cmd
 }
 
-// openLogPath opens and locks the log directory, partition directory or file at path. The caller
-// must close the result.
-func openLogPath(fsys env.FS, path string) (*logtool.Target, error) {
+// openLogPath opens and locks the log directory, partition directory or file at path, to read it. It fails if
+// the segments lack records of the journal. The caller must close the result.
+func openLogPath(path string) (*logtool.Target, error) {
+	e := env.Real()
+	e.FS = env.ReadOnlyOS{}
+	target, err := lockLogPath(e.FS, path)
+	if err != nil || target.LogDir == "" {
+		return target, err
+	}
+	if err := logdir.CheckReplayed(e, target.LogDir); err != nil {
+		return nil, errors.Join(err, target.Close())
+	}
+	return target, nil
+}
+
+// openLogPathToRepair is like openLogPath, but replays the journal, whose entries must not outlive a repair.
+func openLogPathToRepair(c *command.CLI, path string) (*logtool.Target, error) {
+	e := env.Real()
+	target, err := lockLogPath(e.FS, path)
+	if err != nil || target.LogDir == "" {
+		return target, err
+	}
+	replay, err := logdir.ReplayJournal(e, target.LogDir)
+	if err != nil {
+		return nil, errors.Join(err, target.Close())
+	}
+	if replay.Restored > 0 {
+		fmt.Fprintf(c.Stderr, "restored the latest records of %s from the journal\n",
+			humanize.Plural(int64(replay.Restored), "partition"))
+	}
+	if replay.Damage != nil {
+		fmt.Fprintf(c.Stderr, "discarded the damaged journal (%v); after a power loss, "+
+			"the last 30 seconds of records may be missing\n", replay.Damage)
+	}
+	return target, nil
+}
+
+func lockLogPath(fsys env.FS, path string) (*logtool.Target, error) {
 	// The path "." has neither the partition's name nor that of its log directory, which holds the
 	// lock. The absolute path has both.
 	if filepath.Clean(path) == "." {

@@ -8,7 +8,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/cli/command"
-	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/tools/logtool"
 )
@@ -50,11 +49,12 @@ Removed data is kept next to the log in files with the suffix .aside.`,
 			case skipCorrupt:
 				mode = logtool.RepairSkipCorrupt
 			}
-			var fsys env.FS = env.ReadOnlyOS{}
+			var target *logtool.Target
 			if apply {
-				fsys = env.OS{}
+				target, err = openLogPathToRepair(c, args[0])
+			} else {
+				target, err = openLogPath(args[0])
 			}
-			target, err := openLogPath(fsys, args[0])
 			if err != nil {
 				return err
 			}

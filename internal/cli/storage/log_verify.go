@@ -11,7 +11,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/cli/command"
-	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/tools/logtool"
 )
@@ -38,7 +37,7 @@ The exit code is 1 if there is a finding that is not benign.`,
   moldau log verify moldau-data/orders-0 -o json`,
 		Args: command.ArgsBetween(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			target, err := openLogPath(env.ReadOnlyOS{}, args[0])
+			target, err := openLogPath(args[0])
 			if err != nil {
 				return err
 			}

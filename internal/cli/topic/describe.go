@@ -96,6 +96,9 @@ func writeTopic(w io.Writer, t describedTopic) {
 		"replication", t.Replication.Range(), // "3", or "1-3" if the partitions differ
 		"retention", formatRetention(t.Configs),
 	}
+	if t.Unsynced {
+		fields = append(fields, "durability", "not synced: a power loss can take acknowledged records")
+	}
 	switch {
 	case t.ReadOnly:
 		fields = append(fields, "owner", t.Owner.String()+" (read-only)")

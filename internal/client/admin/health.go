@@ -115,7 +115,7 @@ func (s *survey) health(ctx context.Context, replicas replicaDetails) (Health, e
 	h.Warnings = append(h.Warnings, s.singleReplicaWarnings()...)
 	h.Warnings = append(h.Warnings, s.rackWarnings(ctx)...)
 	h.Warnings = append(h.Warnings, refusalWarnings(s.client.Refusals(ctx, s.responding()))...)
-	h.Notes = s.client.undeleteNotes(ctx, s.responding())
+	h.Notes = append(s.client.undeleteNotes(ctx, s.responding()), s.durabilityNotes(ctx)...)
 	security := s.readSecurity(ctx)
 	h.Warnings = append(h.Warnings, security.warnings()...)
 	h.Notes = append(h.Notes, security.notes()...)

@@ -24,6 +24,8 @@ type TopicDescription struct {
 	Replication
 	Partitions []PartitionDescription `json:"partitions"`
 	Configs    []ConfigEntry          `json:"configs"`
+	// Unsynced means that the topic acknowledges records before they are on disk.
+	Unsynced bool `json:"unsynced,omitempty"`
 }
 
 // Replication is the range of the replica counts of a topic's partitions. They differ if only some
@@ -75,6 +77,7 @@ func (cl *Client) DescribeTopic(
 ) (TopicDescription, error) {
 	t := newTopicDescription(d, usage)
 	configs, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeTopic, d.Topic, nil /* keys */, true /* defaults */)
+	t.Unsynced = isUnsynced(d.Topic, configs)
 	t.Configs = slices.DeleteFunc(configs, func(c ConfigEntry) bool {
 		// How long records are kept is worth knowing even if nobody has chosen it.
 		isShown := allConfigs || c.Key == "retention.ms" || c.Key == "cleanup.policy"

@@ -423,8 +423,8 @@ func (r Registration) Request() *kmsg.BrokerRegistrationRequest {
 
 // RegisteredSettings returns the part of a broker's static config that the controller needs.
 func RegisteredSettings(static map[string]string) map[string]string {
-	keys := []string{SessionTimeoutKey, brokerFlushKey, minISRKey, config.RemoteStorageURLKey, uncleanKey}
-	keys = append(keys, config.UndeleteRetentionKey)
+	keys := []string{SessionTimeoutKey, config.BrokerFlushMessagesKey, minISRKey, config.RemoteStorageURLKey}
+	keys = append(keys, uncleanKey, config.UndeleteRetentionKey)
 	keys = append(keys, config.RestoredKeyNames()...) // they include the defaults of the config.RetentionKeys
 	settings := map[string]string{}
 	for _, key := range keys {

@@ -28,6 +28,9 @@ func TestRandomFailures(t *testing.T) {
 		m := newClusterModel(t, rt, rapid.IntRange(1, 3).Draw(rt, "min ISR"))
 		m.synced = rapid.Bool().Draw(rt, "synced")
 		args := []string{minISRKey + "=" + strconv.Itoa(m.minISR)}
+		if !m.synced {
+			args = append(args, "flush.messages=1000")
+		}
 		for _, id := range m.drawReplicas() {
 			args = append(args, strconv.Itoa(int(id)))
 		}

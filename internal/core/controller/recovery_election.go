@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/config"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
@@ -263,12 +264,6 @@ func CountElections(im *metadata.Image, recs []staterecord.Record) (n Elections,
 	return n, firstUnclean
 }
 
-// The topic config and the broker config with which every append is synced, if they are 1.
-const (
-	flushKey       = "flush.messages"
-	brokerFlushKey = "log.flush.interval.messages"
-)
-
 // electsSyncedLog reports whether c ends a power loss of all in-sync replicas of a topic that syncs
 // every append. Such a topic has lost nothing.
 func electsSyncedLog(im *metadata.Image, t *metadata.Topic, c *staterecord.PartitionChange) bool {
@@ -285,8 +280,13 @@ func electsSyncedLog(im *metadata.Image, t *metadata.Topic, c *staterecord.Parti
 // isSynced reports whether b syncs every append to a topic. For an internal topic without a setting
 // of its own, it does so while any other topic is synced.
 func isSynced(im *metadata.Image, b *metadata.Broker, topic string) bool {
-	if value, ok := im.Config(metadata.Resource{Type: staterecord.TopicResource, Name: topic})[flushKey]; ok {
+	overrides := im.Config(metadata.Resource{Type: staterecord.TopicResource, Name: topic})
+	if value, ok := overrides[config.FlushMessagesKey]; ok {
 		return strings.TrimSpace(value) == "1"
+	}
+	value := strings.TrimSpace(brokerDefault(im, b, config.BrokerFlushMessagesKey))
+	if value == "1" || (value == "" && im.IsDurableByDefault()) {
+		return true
 	}
 	if ident.IsInternalTopic(topic) {
 		for t := range im.Topics() {
@@ -295,5 +295,5 @@ func isSynced(im *metadata.Image, b *metadata.Broker, topic string) bool {
 			}
 		}
 	}
-	return strings.TrimSpace(brokerDefault(im, b, brokerFlushKey)) == "1"
+	return false
 }

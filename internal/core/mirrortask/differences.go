@@ -51,6 +51,8 @@ func compareSettings(source, local TopicSettings, defaults []config.Layers) (dif
 		switch {
 		case strings.HasSuffix(c.Name, ".throttled.replicas"): // they belong to a reassignment
 		case c.Name == config.InheritedRetentionKey: // it belongs to the mirror
+		case c.Name == config.FlushMessagesKey && !c.IsSetOnTopic && i >= 0 && local.Configs[i].Value == "1":
+			// Syncing every write is safer than any default of the source.
 		case i < 0 && c.IsSetOnTopic:
 			differences = append(differences, fmt.Sprintf("%s is %s in the source and unknown here", c.Name, c.Value))
 		case i >= 0 && local.Configs[i].Value != c.Value:

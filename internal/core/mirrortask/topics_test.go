@@ -68,3 +68,15 @@ func TestLocalQueueIsRecognizedBeforeTheCopyExists(t *testing.T) {
 		}
 	}
 }
+
+func TestSyncingMoreThanTheSourceIsNoDifference(t *testing.T) {
+	with := func(value string) map[string]TopicSettings {
+		return map[string]TopicSettings{"t": {Configs: []SourceConfig{{Name: "flush.messages", Value: value}}}}
+	}
+	if got := TopicDifferences(with("9223372036854775807"), with("1"), nil); len(got) > 0 {
+		t.Errorf("the differences are %q", got)
+	}
+	if got := TopicDifferences(with("1"), with("1000"), nil); len(got) != 1 {
+		t.Errorf("the differences are %q", got)
+	}
+}

@@ -17,7 +17,7 @@ import (
 type Log interface {
 	Start() moldau.Offset
 	End() moldau.Offset
-	RecoveryPoint() moldau.Offset
+	Durable() moldau.Offset
 	EpochAt(moldau.Offset) ident.LeaderEpoch
 	EpochEnd(ident.LeaderEpoch) (ident.LeaderEpoch, moldau.Offset)
 	HeaderAt(moldau.Offset) (record.Batch, error)
@@ -39,6 +39,8 @@ type Follower struct {
 
 	epoch    ident.LeaderEpoch
 	failures int // consecutive responses that could not be used
+	// leaderHighWatermark is from this leader's last response that did not reject the position.
+	leaderHighWatermark moldau.Offset
 
 	// restartedAt is the offset of the last Restart; a log that ends at 0 needs none. While the log
 	// is empty there, the follower fetches from fetchAfterRestart, which is higher if the leader's
@@ -100,7 +102,8 @@ type FetchPosition struct {
 
 // NextFetch returns the position to fetch from. The leader takes it as proof that the follower has
 // all earlier records. For a durable topic they must be on disk, so ok is false until the
-// caller has synced the log.
+// caller has synced the log. That does not hold below the leader's high watermark: such a position neither
+// commits a record nor brings the follower into the ISR, so a copy of a backlog need not wait.
 func (f *Follower) NextFetch(log Log, durable bool) (pos FetchPosition, ok bool) {
 	pos = FetchPosition{
 		Epoch:            f.epoch,
@@ -113,7 +116,7 @@ func (f *Follower) NextFetch(log Log, durable bool) (pos FetchPosition, ok bool)
 	if pos.LogStart < end {
 		pos.LastFetchedEpoch = log.EpochAt(end - 1)
 	}
-	return pos, !durable || log.RecoveryPoint() >= end
+	return pos, !durable || log.Durable() >= end || end < f.leaderHighWatermark
 }
 
 func (f *Follower) fetchOffset(log Log) moldau.Offset {
@@ -230,6 +233,7 @@ func (f *Follower) HandleResponse(log Log, fetchOffset moldau.Offset, r FetchRes
 		}
 		return f.truncate(log, to, r)
 	}
+	f.leaderHighWatermark = r.HighWatermark
 	return f.append(log, r)
 }
 

@@ -29,7 +29,7 @@ func logOf(start moldau.Offset, epochs ...ident.LeaderEpoch) *epochLog {
 func (l *epochLog) Start() moldau.Offset                         { return l.start }
 func (l *epochLog) End() moldau.Offset                           { return l.start + moldau.Offset(len(l.epochs)) }
 func (l *epochLog) HeaderAt(moldau.Offset) (record.Batch, error) { return nil, errors.ErrUnsupported }
-func (l *epochLog) RecoveryPoint() moldau.Offset                 { return l.synced }
+func (l *epochLog) Durable() moldau.Offset                       { return l.synced }
 
 func (l *epochLog) EpochAt(o moldau.Offset) ident.LeaderEpoch {
 	if o < l.start {
@@ -216,6 +216,17 @@ func TestGapInTieredTopicSetsAsideWhatIsNotUploaded(t *testing.T) {
 		a := f.HandleResponse(logOf(0, 1, 1), 2, gap)
 		if a.Kind != Restart || a.Discard.Cause != want {
 			t.Errorf("uploaded to %d: got %+v, want a restart with the cause %q", remoteEnd, a, want)
+		}
+	}
+}
+
+// A copy of a backlog fetches without a sync, but not at a position that could bring it into the ISR.
+func TestDurableFollowerSyncsOnceItHasCaughtUp(t *testing.T) {
+	for highWatermark, wantsSync := range map[moldau.Offset]bool{4: true, 5: true, 6: false} {
+		f, log := NewFollower(5), logOf(3, 1, 2)
+		f.HandleResponse(log, 5, FetchResponse{HighWatermark: highWatermark, LogStart: 3})
+		if _, ok := f.NextFetch(log, true); ok == wantsSync {
+			t.Errorf("at offset 5, with the leader's high watermark at %d: may fetch: %v", highWatermark, ok)
 		}
 	}
 }

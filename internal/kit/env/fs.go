@@ -50,6 +50,9 @@ type FS interface {
 	// FindDevice returns the block device that holds dir, or nil if the system has no counters for it,
 	// as for a network file system.
 	FindDevice(dir string) Device
+	// RingBytes returns a suitable size for a file in dir that is overwritten in a circle, to make syncs cheaper.
+	// It is 0 if they cost nothing.
+	RingBytes(dir string) int64
 }
 
 // Device returns the current counters of a block device, or zeros if they cannot be read. It does not

@@ -77,6 +77,16 @@ func (OS) OpenVolume(dir string) (Volume, error) { return openVolume(dir) }
 
 func (OS) FindDevice(dir string) Device { return findDevice(dir) }
 
+// RingBytes returns 64 MiB, which a small cloud volume reads in half a second, or less on a volume below 4 GiB.
+func (OS) RingBytes(dir string) int64 {
+	const bytesMin, bytesMax, partsOfVolume = 64 << 10, 64 << 20, 64
+	total, _, err := space(dir)
+	if err != nil {
+		return bytesMax
+	}
+	return min(max(total/partsOfVolume, bytesMin), bytesMax)
+}
+
 func (OS) Lock(name string) (io.Closer, error) {
 	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {

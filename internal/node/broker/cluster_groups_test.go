@@ -173,5 +173,5 @@ func TestInternalTopicsFlushForATopicOnAnotherBroker(t *testing.T) {
 		expect(true)
 		c.deleteTopic("ledger")
 		expect(false)
-	})
+	}, brokersUnsynced)
 }

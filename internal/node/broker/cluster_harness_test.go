@@ -36,6 +36,12 @@ const clientHost = "10.0.1.1"
 // kafkaDefaults let a test go on with a single replica, unless it asks for more.
 var kafkaDefaults = []string{"default.replication.factor=1", "min.insync.replicas=1"}
 
+// unsynced makes topics, and brokersUnsynced all of them, acknowledge records that a power loss can take.
+const (
+	unsynced        = "flush.messages=1000000"
+	brokersUnsynced = "log.flush.interval.messages=1000000"
+)
+
 // testCluster connects machines of package machine by an in-memory network, and reads the state of
 // their brokers directly. It works in real time and inside testing/synctest. Its methods must be called
 // by the test's goroutine. The logs of all nodes are printed if the test fails.

@@ -237,6 +237,8 @@ func TestLossOnAnotherBrokerFencesItsProducers(t *testing.T) {
 	forEachVersionInCluster(t, func(c *coordinatorTest) {
 		victim := c.others(ident.TransactionTopic)[0]
 		c.createTopicOn("copies", victim)
+		c.alterTopic("copies", unsynced)
+		settle()
 		unaffected := c.newProducer("unaffected")
 		c.begin(unaffected, "kept", "orders")
 		c.begin(c.producer, "lost", "copies", "orders")
@@ -338,9 +340,9 @@ func TestCrashOfAllBrokers(t *testing.T) {
 		configs []string
 		commits bool
 	}{
-		{"processes", (*testCluster).kill, nil, true},
-		{"machines", (*testCluster).powerOff, nil, false},
-		{"machines, synced topic", (*testCluster).powerOff, []string{"flush.messages=1"}, true},
+		{"processes, unsynced topic", (*testCluster).kill, []string{unsynced}, true},
+		{"machines, unsynced topic", (*testCluster).powerOff, []string{unsynced}, false},
+		{"machines", (*testCluster).powerOff, nil, true},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			runCoordinatorTest(t, kversion.Stable(), func(c *coordinatorTest) {

@@ -54,7 +54,7 @@ func partition0(t *testing.T, b *Broker, topic string) *partition.Partition {
 // state after a repair.
 func TestCorruptCoordinatorLogs(t *testing.T) {
 	disk, full := newFillableDisk(t)
-	b, stop := startOnDisk(t, disk, "first")
+	b, stop := startOnDisk(t, disk, "first", brokersUnsynced) // the journal would repair the damage
 	cl := client(t, b)
 	createTopic(t, cl, "orders", 1)
 	createTopic(t, cl, "transfers", 1)
@@ -263,7 +263,7 @@ func TestPowerLossIsNotForgottenWhileTransactionsAreOffline(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			disk, _ := newFillableDisk(t)
-			b, stop := startOnDisk(t, disk, "first")
+			b, stop := startOnDisk(t, disk, "first", brokersUnsynced)
 			createTopic(t, client(t, b), "orders", 1)
 			createTopic(t, client(t, b), "copies", 1)
 			c := copier{client(t, b, kgo.TransactionalID("copier")), t}

@@ -37,7 +37,7 @@ type crashTest struct {
 func newCrashTest(t *testing.T, versions *kversion.Versions) *crashTest {
 	c := &crashTest{t: t, versions: versions}
 	c.disk, c.full = newFillableDisk(t)
-	c.b, c.stop = startOnDisk(t, c.disk, "boot 0")
+	c.b, c.stop = startOnDisk(t, c.disk, "boot 0", brokersUnsynced)
 	createTopic(t, client(t, c.b), "orders", 1)
 	createTopic(t, client(t, c.b), "ledger", 1)
 	c.setFlushMessages("ledger", "1")
@@ -97,6 +97,7 @@ func (c *crashTest) restartOn(disk *memfs.FS, overrides ...string) {
 	c.stop()
 	c.boots++
 	c.disk = disk
+	overrides = append([]string{brokersUnsynced}, overrides...)
 	c.b, c.stop = startOnDisk(c.t, disk, fmt.Sprint("boot ", c.boots), overrides...)
 }
 
@@ -308,6 +309,7 @@ func (c *crashTest) recoverAndRecord(overrides ...string) []*memfs.FS {
 func TestCleanStopDuringRecoveryRemembersTheCrash(t *testing.T) {
 	c := newCrashTest(t, kversion.Stable())
 	c.begin("orders")
+	c.flush(ident.TransactionTopic) // or the replay of the journal would write there
 	disk := c.disk.Crash(memfs.None, 1)
 	attempted := rejectTransactionStateWrites(disk)
 	c.restartOn(disk)
@@ -323,6 +325,7 @@ func TestReplicaMoveDuringRecoveryDoesNotHideTheCrash(t *testing.T) {
 	const dirs = "log.dirs=/data,/new"
 	c := newCrashTest(t, kversion.Stable())
 	c.begin("orders")
+	c.flush(ident.TransactionTopic) // or the replay of the journal would write there
 	disk := c.disk.Crash(memfs.None, 1)
 	c.check(disk.MkdirAll("/new"))
 	attempted := rejectTransactionStateWrites(disk)

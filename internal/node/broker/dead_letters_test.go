@@ -367,7 +367,7 @@ func TestDeadLetterSurvivesTheLossOfItsLeaderDuringTheWrite(t *testing.T) {
 
 func TestDeadLetterSurvivesAPowerLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 1)
+		c := startCluster(t, 1, brokersUnsynced)
 		c.createTopic("t", 1, 1)
 		c.createTopic("dlq.t", 1, 1, acceptsDeadLetters)
 		c.produce("t", "a")

@@ -22,9 +22,9 @@ import (
 func TestLongestLogLeadsAfterClusterPowerLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
-		c.createTopic("t", 1, 3, "min.insync.replicas=2")
-		c.createTopic("synced", 1, 3, "min.insync.replicas=2", "flush.messages=1") // its election is not unclean
-		// Nor are those of the offsets topic, which is synced along with it.
+		c.createTopic("t", 1, 3, "min.insync.replicas=2", unsynced)
+		c.createTopic("synced", 1, 3, "min.insync.replicas=2") // its election is not unclean
+		// Nor are those of the offsets topic.
 		kadm.NewClient(c.client()).FindGroupCoordinators(c.context(), "g")
 		c.awaitISR(ident.OffsetsTopic, 0, 3)
 		c.produce("t", "a", "b")

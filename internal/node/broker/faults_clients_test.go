@@ -71,9 +71,6 @@ func startFaultClients(r *faultRun) *faultClients {
 		compactedTopic: {"cleanup.policy=compact", "delete.retention.ms=2000", "min.cleanable.dirty.ratio=0.01"},
 		txnTopic:       {"cleanup.policy=compact", "delete.retention.ms=2000", "min.cleanable.dirty.ratio=0.2"},
 	} {
-		if r.synced {
-			configs = append(configs, "flush.messages=1")
-		}
 		if slices.Contains(r.tiered, topic) {
 			configs = append(configs, "remote.storage.enable=true", "local.retention.ms=2000", "segment.jitter.ms=1000")
 		}
@@ -208,7 +205,7 @@ func (c *faultClients) fillNewTopic(topic string) {
 	defer cancel()
 	client := c.newClient()
 	defer client.Close()
-	if _, err := kadm.NewClient(client).CreateTopic(ctx, 1, 3, c.lateTopicConfigs(), topic); err != nil {
+	if _, err := kadm.NewClient(client).CreateTopic(ctx, 1, 3, nil, topic); err != nil {
 		return
 	}
 	h := c.history
@@ -228,13 +225,6 @@ func (c *faultClients) fillNewTopic(topic string) {
 			return
 		}
 	}
-}
-
-func (c *faultClients) lateTopicConfigs() map[string]*string {
-	if c.r.synced {
-		return map[string]*string{"flush.messages": kadm.StringPtr("1")}
-	}
-	return nil
 }
 
 // transact commits and aborts transactions. After an error it starts a new producer, which fences the

@@ -66,9 +66,6 @@ func startQueueClients(r *faultRun) *queueClients {
 		events:       history.New(nil),
 	}
 	configs := map[string]*string{"segment.ms": kadm.StringPtr("3000")}
-	if r.synced {
-		configs["flush.messages"] = kadm.StringPtr("1")
-	}
 	if r.seed%2 == 0 {
 		configs["remote.storage.enable"] = kadm.StringPtr("true")
 		configs["local.retention.ms"] = kadm.StringPtr("2000")

@@ -71,7 +71,7 @@ type faultRun struct {
 	*testCluster
 	seed            uint64
 	rand            *rand.Rand
-	synced          bool // all topics have flush.messages=1
+	synced          bool // false if the brokers opt out
 	slowDisks       bool
 	logDirs         []string
 	voters, brokers []ident.BrokerID
@@ -117,6 +117,9 @@ func newFaultRun(t *testing.T, seed uint64) *faultRun {
 	for i, n := range r.nodes {
 		if i < layout.dedicated {
 			n.config = append(n.config, "process.roles=controller", "listeners=CONTROLLER://"+n.host+":9093")
+		}
+		if !r.synced {
+			n.config = append(n.config, brokersUnsynced)
 		}
 		r.stores[ident.BrokerID(i+1)] = newStoreFaults(t, r.bucket)
 		n.store = r.stores[ident.BrokerID(i+1)]

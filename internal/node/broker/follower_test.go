@@ -180,8 +180,8 @@ func TestFollowersDoNotWaitForLongPolls(t *testing.T) {
 			c.t.Errorf("the writes took %v", took)
 		}
 		for _, b := range c.serving() {
-			if log := partition0(c.t, b, "synced").Log(); log.RecoveryPoint() != 3 {
-				c.t.Errorf("node %d has synced up to offset %d of 3", b.config.NodeID, log.RecoveryPoint())
+			if log := partition0(c.t, b, "synced").Log(); log.Durable() != 3 {
+				c.t.Errorf("node %d has synced up to offset %d of 3", b.config.NodeID, log.Durable())
 			}
 			if !partition0(c.t, b, "idle").Log().NeedsCreate() {
 				c.t.Errorf("node %d has files for an idle partition", b.config.NodeID)

@@ -55,11 +55,13 @@ func TestDurabilityGuarantees(t *testing.T) {
 		overrides []string
 		orders    bool // the topic without flush.messages=1 must also survive
 	}{
-		{"process crash", memfs.All, nil, true},
-		{"machine crash", memfs.None, nil, false},
-		{"machine crash with partial writeback", memfs.Some, nil, false},
-		{"machine crash with zero-extended files", memfs.Zeros, nil, false},
-		{"machine crash with all topics flushed", memfs.None, []string{"log.flush.interval.messages=1"}, true},
+		{"machine crash", memfs.None, nil, true},
+		{"machine crash with partial writeback", memfs.Some, nil, true},
+		{"machine crash with zero-extended files", memfs.Zeros, nil, true},
+		{"unsynced, process crash", memfs.All, []string{brokersUnsynced}, true},
+		{"unsynced, machine crash", memfs.None, []string{brokersUnsynced}, false},
+		{"unsynced, partial writeback", memfs.Some, []string{brokersUnsynced}, false},
+		{"unsynced, zero-extended files", memfs.Zeros, []string{brokersUnsynced}, false},
 	} {
 		// the write acknowledged right before the crash
 		for _, last := range []string{"ledger", "orders", "offsets", "transaction"} {
@@ -167,7 +169,7 @@ func TestProducersRecoverAfterPowerLoss(t *testing.T) {
 	if err := errors.Join(disk.MkdirAll("/data"), disk.SyncDir("/")); err != nil {
 		t.Fatal(err)
 	}
-	b, stop := startOnDisk(t, disk, "first")
+	b, stop := startOnDisk(t, disk, "first", brokersUnsynced)
 	createTopic(t, client(t, b), "transfers", 1)
 	flush := func(topic string) {
 		if err := b.partitions.Get(b.cluster.Image().Topic(topic).ID, 0).Flush(); err != nil {
@@ -184,7 +186,7 @@ func TestProducersRecoverAfterPowerLoss(t *testing.T) {
 	flush("transfers")
 	after := disk.Crash(memfs.None, 1)
 	stop()
-	b, _ = startOnDisk(t, after, "second")
+	b, _ = startOnDisk(t, after, "second", brokersUnsynced)
 	commitOneRecord(t, b, "fourth")
 	got := read(t, b, "transfers", 4, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 	if !slices.Equal(got, []string{"first", "second", "third", "fourth"}) {
@@ -299,7 +301,7 @@ func TestTransactionsAreAtomicAfterPowerLoss(t *testing.T) {
 				if err := errors.Join(disk.MkdirAll("/data"), disk.SyncDir("/")); err != nil {
 					t.Fatal(err)
 				}
-				b, stop := startOnDisk(t, disk, "first")
+				b, stop := startOnDisk(t, disk, "first", brokersUnsynced)
 				createTopic(t, client(t, b), "orders", 1)
 				createTopic(t, client(t, b), "copies", 1)
 				flush := func(topic string) {
@@ -324,7 +326,7 @@ func TestTransactionsAreAtomicAfterPowerLoss(t *testing.T) {
 				address := b.Info().Bootstrap
 				after := disk.Crash(memfs.None, 1)
 				stop()
-				b, _ = startOnDisk(t, after, "second", "listeners=PLAINTEXT://"+address)
+				b, _ = startOnDisk(t, after, "second", brokersUnsynced, "listeners=PLAINTEXT://"+address)
 				want := []string{"first", "second", "third"}
 				if !commits {
 					c.abort()
@@ -355,14 +357,14 @@ func commitOffset(t *testing.T, cl *kgo.Client, offset int64) {
 	}
 }
 
-// The internal topics flush every write only while some user topic has flush.messages=1, so trying
-// that setting does not slow down groups and transactions permanently.
+// On brokers that opt out, the internal topics flush every write only while some user topic has
+// flush.messages=1, so trying that setting does not slow down groups and transactions permanently.
 func TestInternalTopicsFlushWhileAnyTopicDoes(t *testing.T) {
 	disk := memfs.New()
 	if err := errors.Join(disk.MkdirAll("/data"), disk.SyncDir("/")); err != nil {
 		t.Fatal(err)
 	}
-	b, _ := startOnDisk(t, disk, "first")
+	b, _ := startOnDisk(t, disk, "first", brokersUnsynced)
 	cl := client(t, b)
 	admin := kadm.NewClient(cl)
 	createTopic(t, cl, "orders", 1)

@@ -137,7 +137,7 @@ func TestPrunedShareStateSurvivesAPowerLoss(t *testing.T) {
 		c.awaitISR(ident.ShareTopic, 0, 3)
 		c.key = idle
 		c.expectStart(1, 42)
-	})
+	}, brokersUnsynced)
 }
 
 func TestShareStateSurvivesChangesOfItsTopic(t *testing.T) {
@@ -199,7 +199,7 @@ func TestShareStateAheadOfItsLog(t *testing.T) {
 		c.produce("t", "a", "b", "c")
 		c.expectRecords("t", "kept", "a")
 		c.acceptAll("a", "b", "c")
-	}, "offsets.topic.num.partitions=1")
+	}, "offsets.topic.num.partitions=1", brokersUnsynced)
 }
 
 // acceptAll expects the given values in the first records that a member fetches, and accepts them.

@@ -52,6 +52,7 @@ func (b *Broker) reportingComponents() (c status.Components) {
 		c.Add(b.replicas)
 		c.Add(status.WarningsFunc(b.retentionWarnings))
 		c.Add(status.WarningsFunc(b.undeleteWarnings))
+		c.Add(status.WarningsFunc(b.logs.JournalWarnings))
 		c.Add(b.isr)
 		c.Add(b.fetchers)
 		c.Add(b.mirrorFetchers)

@@ -35,6 +35,8 @@
 // It truncates a torn write, but never corrupt data: a corrupt log becomes read-only until an
 // operator repairs it. See recover.go for recovery and [Compaction] for log compaction.
 //
+// A journal can make records durable before a flush, by keeping a copy of them: see [Extent].
+//
 // # Errors
 //
 // A failed write or sync poisons the log, because the kernel may discard the unwritten pages and

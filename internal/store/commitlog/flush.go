@@ -3,7 +3,6 @@ package commitlog
 import (
 	"fmt"
 	"math"
-	"path/filepath"
 	"slices"
 
 	"github.com/moldau/moldau"
@@ -36,74 +35,6 @@ func (l *Log) handleFlushError(err error) error {
 	return l.poisonUnlessTransient(fmt.Errorf("flush log %v: %w", l.partition, err))
 }
 
-// FlushTogether flushes several logs with one sync of the volume that holds them. It returns one
-// error per log, as Flush would. If the volume sync fails, all the logs fail, even if an unrelated
-// file was the cause. Concurrent calls must not have a log in common.
-//
-// After a leader change, every log with new records needs a new leader epoch checkpoint. Those
-// files are covered by the same sync, and their renames by a second one.
-func FlushTogether(volume env.Volume, logs []*Log) []error {
-	errs := make([]error, len(logs))
-	flushes := make([]pendingFlush, len(logs))
-	for i, l := range logs {
-		l.flushMu.Lock()
-		if l.corruption != nil {
-			continue // only Open finds corruption, so nothing has been appended
-		}
-		errs[i] = l.checkWritable()
-		if errs[i] != nil {
-			continue
-		}
-		f := l.beginFlush()
-		// Changed leader epochs go to a temporary file, which is renamed after the sync.
-		f.stagedEpochs = l.unsavedEpochs()
-		if f.stagedEpochs != nil {
-			if err := f.stagedEpochs.stage(l.fsys, l.dir); err != nil {
-				errs[i] = l.failStagedEpochs(f, err)
-				continue
-			}
-		}
-		flushes[i] = f
-		f.view.active().startWriteback()
-	}
-	syncErr := volume.Sync()
-	renamed := false
-	for i, l := range logs {
-		if f := flushes[i]; f.stagedEpochs != nil && syncErr == nil {
-			path := filepath.Join(l.dir, epochsName)
-			if err := l.fsys.Rename(path+tmpExt, path); err != nil {
-				errs[i] = l.failStagedEpochs(f, err)
-				flushes[i] = pendingFlush{}
-				continue
-			}
-			l.epochsSaved = f.stagedEpochs
-			renamed = true
-		}
-	}
-	if renamed {
-		syncErr = volume.Sync()
-	}
-	for i, l := range logs {
-		f := flushes[i]
-		switch {
-		case f.view == nil: // skipped above
-		case syncErr != nil:
-			errs[i] = l.handleFlushError(syncErr)
-		default:
-			f.markIndexesSynced()
-			l.endFlush(f)
-		}
-		l.flushMu.Unlock()
-	}
-	return errs
-}
-
-// failStagedEpochs abandons f because its leader epoch checkpoint could not be written.
-func (l *Log) failStagedEpochs(f pendingFlush, err error) error {
-	l.abandonFlush(f)
-	return l.handleFlushError(WrapTransient(fmt.Errorf("write checkpoint: %w", err)))
-}
-
 // pendingFlush captures the state that a flush in progress will make durable.
 type pendingFlush struct {
 	view          *view         // the log's segments
@@ -111,15 +42,14 @@ type pendingFlush struct {
 	size          int64         // of the active segment at end
 	durableTxnEnd moldau.Offset // transactions that began below it will have durable markers
 	bytesAppended int64         // Log.bytesAppended when the flush began
-	dirDirty      bool          // the directory must be synced
-	stagedEpochs  *epochTable   // written to the temporary checkpoint by FlushTogether, or nil
 }
 
 func (l *Log) flushLocked() (err error) {
 	f := l.beginFlush()
+	dirDirty := l.dirDirty.Swap(false) // after f has its view, so that the names of those segments are covered
 	defer func() {
-		if err != nil {
-			l.abandonFlush(f)
+		if err != nil && dirDirty {
+			l.dirDirty.Store(true) // for the next flush
 		}
 	}()
 	durable := l.RecoveryPoint()
@@ -143,7 +73,7 @@ func (l *Log) flushLocked() (err error) {
 	if err := l.saveEpochs(); err != nil {
 		return WrapTransient(err) // only if disk space or descriptors ran out; a retry writes a new file
 	}
-	if f.dirDirty {
+	if dirDirty {
 		if err := l.fsys.SyncDir(l.dir); err != nil {
 			return transientIfOutOfDescriptors(err)
 		}
@@ -162,50 +92,27 @@ func (l *Log) beginFlush() pendingFlush {
 		durableTxnEnd: min(firstOpenTxn, endBefore),
 		bytesAppended: l.bytesAppended.Load(),
 		view:          l.view.Load(),
-		dirDirty:      l.dirDirty.Swap(false),
 	}
 	end := f.view.tail.end()
 	f.end, f.size = end.next, end.pos
 	return f
 }
 
-// abandonFlush leaves the work of the failed flush f to the next flush.
-func (l *Log) abandonFlush(f pendingFlush) {
-	if f.dirDirty {
-		l.dirDirty.Store(true)
-	}
-}
-
 // endFlush records that the state captured in f is durable.
 func (l *Log) endFlush(f pendingFlush) {
 	l.refreshTxnIndexSizes() // lets recovery notice a lost transaction index
-	l.bytesSynced.Store(f.bytesAppended)
-	if s := f.view.active(); s.writtenBack.Load() < f.size {
-		s.writtenBack.Store(f.size)
-	}
-	if int64(f.end) > l.recoveryPoint.Load() {
+	raise(&l.bytesDurable, f.bytesAppended)
+	raise(&f.view.active().writtenBack, f.size)
+	f.view.active().markDurable(boundary{next: f.end, pos: f.size})
+	if f.end >= l.RecoveryPoint() { // a Flush can overtake FlushTogether
 		l.recoveryPoint.Store(int64(f.end))
-	}
-	l.durableTxnEnd.Store(int64(f.durableTxnEnd))
-}
-
-// markIndexesSynced marks the indexes of the sealed segments as durable after a volume sync, unless
-// their files are incomplete.
-func (f pendingFlush) markIndexesSynced() {
-	for _, s := range f.view.segs[:len(f.view.segs)-1] {
-		if s.indexesSynced() {
-			continue
-		}
-		if s.isSealed() {
-			s.indexSynced.Store(true)
-			s.abortedDirty.Store(false) // the transaction index is durable too
-		}
+		l.durableTxnEnd.Store(int64(f.durableTxnEnd))
 	}
 }
 
 // UnsyncedBytes returns the number of appended bytes that are not yet durable. It may be called
 // from any goroutine.
-func (l *Log) UnsyncedBytes() int64 { return max(l.bytesAppended.Load()-l.bytesSynced.Load(), 0) }
+func (l *Log) UnsyncedBytes() int64 { return max(l.bytesAppended.Load()-l.bytesDurable.Load(), 0) }
 
 // syncSegment syncs a segment's log file and, if the segment is sealed, its index files. Files of a
 // segment that retention has just deleted still have their names, because DeleteObsoleteFiles waits

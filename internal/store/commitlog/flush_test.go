@@ -126,7 +126,7 @@ func TestFlushTogetherErrors(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.fs.SetHook(func(op memfs.Op) error {
-		if op.Kind == "create" && op.Name == "/data/t-0/leader-epoch-checkpoint.tmp" {
+		if op.Kind == "create" && op.Name == "/data/t-0/leader-epoch-checkpoint.staged.tmp" {
 			return syscall.ENOSPC
 		}
 		return nil

@@ -109,9 +109,12 @@ func (t epochTable) write(fsys env.FS, dir string) error {
 	return WriteCheckpoint(fsys, dir, epochsName, len(t), t.appendRow)
 }
 
-// stage writes the checkpoint under a temporary name in dir, without syncing it.
+// stagedEpochsName differs from the temporary name that write uses, because a Flush may run meanwhile.
+const stagedEpochsName = epochsName + ".staged" + tmpExt
+
+// stage writes the checkpoint to the file stagedEpochsName in dir, without syncing it.
 func (t epochTable) stage(fsys env.FS, dir string) error {
-	tmp := filepath.Join(dir, epochsName+tmpExt)
+	tmp := filepath.Join(dir, stagedEpochsName)
 	if err := fsys.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

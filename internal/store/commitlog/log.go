@@ -46,7 +46,7 @@ var (
 // Unless the log is corrupt or poisoned, these invariants hold between calls:
 //
 //   - recoveryPoint and firstDirty are at most the log end offset. A truncation lowers them.
-//   - bytesSynced is at most bytesAppended, and neither decreases.
+//   - bytesDurable is at most bytesAppended, and neither decreases.
 type Log struct {
 	// These fields are immutable after Open.
 	fsys       *filecache.FS
@@ -73,7 +73,7 @@ type Log struct {
 	recoveryPoint atomic.Int64
 	durableTxnEnd atomic.Int64                 // transactions that began below it have durable markers
 	bytesAppended atomic.Int64                 // bytes appended since Open
-	bytesSynced   atomic.Int64                 // bytesAppended when the last completed flush began
+	bytesDurable  atomic.Int64                 // the part of them that is flushed or marked durable
 	resumeExtent  atomic.Pointer[resumeExtent] // how much of the active segment recovery may skip, or nil
 	dirDirty      atomic.Bool                  // the directory has unsynced entries
 	// The sizes of the transaction indexes are saved in a file, so that recovery notices a lost
@@ -440,6 +440,9 @@ func (l *Log) checkWritable() error {
 	return l.Poisoned()
 }
 
+// IsWritable reports whether the log is neither closed, corrupt nor poisoned. It may be called from any goroutine.
+func (l *Log) IsWritable() bool { return l.checkWritable() == nil }
+
 // Poisoned returns the failure that poisoned the log, wrapped in ErrPoisoned, or nil. It may be
 // called from any goroutine.
 func (l *Log) Poisoned() error {
@@ -484,7 +487,7 @@ func (l *Log) Start() moldau.Offset { return l.view.Load().start }
 // goroutine.
 func (l *Log) End() moldau.Offset { return l.view.Load().tail.end().next }
 
-// RecoveryPoint returns the offset below which all records are durable. It may be called from any
+// RecoveryPoint returns the offset below which all records are flushed. It may be called from any
 // goroutine.
 func (l *Log) RecoveryPoint() moldau.Offset { return moldau.Offset(l.recoveryPoint.Load()) }
 

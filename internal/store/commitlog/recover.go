@@ -191,6 +191,7 @@ func (r *recoverer) run() error {
 	// durableTxnEnd limits compaction: transactions that began below it have durable markers.
 	if l.RecoveryPoint() == end {
 		l.durableTxnEnd.Store(min(l.firstOpenTxn.Load(), int64(end)))
+		active.markDurable(v.tail.end())
 	}
 	l.view.Store(v)
 	return nil

@@ -13,6 +13,7 @@
 //	moldau.epoch          the broker epoch of the running broker
 //	moldau.history        the newest metadata on which the logs depend ([HistoryMark])
 //	moldau.synced         the topics whose acknowledged records are all on disk
+//	moldau.journal*       the latest small writes, until their logs are flushed ([ReplayJournal])
 //	moldau.moves          the partitions being moved to another log directory ([Move])
 //	moldau.unfinished     present until a restore completes
 //

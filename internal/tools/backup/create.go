@@ -139,7 +139,7 @@ func openSource(ctx context.Context, o Options, reached bool) (source, error) {
 	if err != nil {
 		return nil, err
 	}
-	if stopped, err := openStopped(dirs); !errors.Is(err, errRunning) {
+	if stopped, err := openStopped(o.Env, dirs); !errors.Is(err, errRunning) {
 		return stopped, err
 	}
 	if o.Transport == nil {

@@ -86,16 +86,16 @@ type stoppedBroker struct {
 
 // openStopped locks the directories and reads their metadata. It returns errRunning if a broker
 // holds them.
-func openStopped(dirs brokerDirs) (*stoppedBroker, error) {
+func openStopped(e env.Env, dirs brokerDirs) (*stoppedBroker, error) {
 	s := &stoppedBroker{brokerDirs: dirs}
-	if err := s.open(); err != nil {
+	if err := s.open(e); err != nil {
 		s.close()
 		return nil, err
 	}
 	return s, nil
 }
 
-func (s *stoppedBroker) open() error {
+func (s *stoppedBroker) open(e env.Env) error {
 	for i, d := range s.dirs {
 		err := d.AcquireLock()
 		if errors.Is(err, env.ErrLocked) && i == 0 { // a running broker would hold the first lock too
@@ -105,6 +105,9 @@ func (s *stoppedBroker) open() error {
 			return err
 		}
 		s.locked = append(s.locked, d)
+		if err := logdir.CheckReplayed(e, d.Path()); err != nil {
+			return err
+		}
 	}
 	local, err := cluster.ReadMetadata(s.fsys, s.metadataDir)
 	if err != nil {

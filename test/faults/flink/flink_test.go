@@ -42,7 +42,7 @@ func TestExactlyOnceSink(t *testing.T) {
 		t.Skip("starts Apache Flink five times")
 	}
 	broker := subject.Start(t, t.TempDir())
-	j := newJob(t, broker.Address, subject.CreateTopic(t, broker.Address, 3, "flush.messages=1"))
+	j := newJob(t, broker.Address, subject.CreateTopic(t, broker.Address, 3))
 	for _, crash := range []struct {
 		name               string
 		pending, powerLoss bool

@@ -248,12 +248,12 @@ func javaClient(t *testing.T, address, from, to, _ string) ([]string, string) {
 	return peers.JavaCommandLine(args...), ""
 }
 
-func newBroker(t *testing.T) *subject.Broker {
+func newBroker(t *testing.T, configs ...string) *subject.Broker {
 	if testing.Short() {
 		t.Skip("it kills brokers")
 	}
-	return subject.Start(t, t.TempDir(), "group.initial.rebalance.delay.ms=0",
-		"group.consumer.session.timeout.ms=1000", "group.consumer.heartbeat.interval.ms=200")
+	return subject.Start(t, t.TempDir(), append(configs, "group.initial.rebalance.delay.ms=0",
+		"group.consumer.session.timeout.ms=1000", "group.consumer.heartbeat.interval.ms=200")...)
 }
 
 // copyUnderKills alternately kills the copier and the broker while records are copied.
@@ -269,7 +269,7 @@ func copyUnderKills(t *testing.T, b *subject.Broker, kills int, program copierCo
 	})
 }
 
-// TestClientsSurvivePowerLoss simulates a power loss by changing the boot ID. The broker may then
+// TestClientsSurvivePowerLoss simulates a power loss by changing the boot ID. A broker that does not sync may then
 // have lost transactional writes, so it makes its clients abort. The clients must continue
 // afterwards without a restart.
 func TestClientsSurvivePowerLoss(t *testing.T) {
@@ -279,7 +279,7 @@ func TestClientsSurvivePowerLoss(t *testing.T) {
 		"Java":            javaClient,
 	} {
 		t.Run(name, func(t *testing.T) {
-			b := newBroker(t)
+			b := newBroker(t, "log.flush.interval.messages=1000000")
 			copyWithFaults(t, b, 3, program, func(c *copier) {
 				select {
 				case <-c.process.Exited():

@@ -39,6 +39,12 @@ const (
 
 const reasonResetEpoch = "each reset bumps the group epoch, so that a repeated reset discards nothing"
 
+const (
+	reasonSynced        = "by default, a write is on disk before it is acknowledged"
+	flushFields         = `.*\[(flush|log\.flush\.interval)\.messages\].*\.Value`
+	flushDefaultOfKafka = "9223372036854775807"
+)
+
 const reasonOldVersions = "the versions that Kafka 4.0 removed (KIP-896) are served"
 
 // intended lists all intentional differences. An entry that no longer matches any deviation fails
@@ -47,6 +53,9 @@ var intended = []difference{
 	// Feature levels.
 	{kmsg.ApiVersions, "", `(Finalized|Supported)Features\[moldau\.version\]`, "nothing", "",
 		"Moldau's own feature level"},
+	// Defaults.
+	{kmsg.CreateTopics, "", flushFields, flushDefaultOfKafka, "1", reasonSynced},
+	{kmsg.DescribeConfigs, "", flushFields, flushDefaultOfKafka, "1", reasonSynced},
 	// Streams groups.
 	{kmsg.StreamsGroupHeartbeat, "streams groups: .*", `Status\[\d+\]\.StatusDetail`, "", "", "the wording is free"},
 	{kmsg.StreamsGroupHeartbeat, "streams groups: .*", "TopologyDescriptionRequired", "-", "true",

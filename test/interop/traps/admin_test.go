@@ -17,7 +17,8 @@ var topicKeys = []struct{ name, value string }{
 	{"compression.type", "producer"}, {"compression.zstd.level", "3"}, {"delete.retention.ms", "86400000"},
 	{"errors.deadletterqueue.group.enable", "false"},
 	{"max.decompressed.message.bytes", "2147483639"},
-	{"file.delete.delay.ms", "60000"}, {"flush.messages", "9223372036854775807"}, {"flush.ms", "9223372036854775807"},
+	{"file.delete.delay.ms", "60000"}, {"flush.ms", "9223372036854775807"},
+	{"flush.messages", "1"}, // unlike in Kafka, a write is synced by default
 	{"follower.replication.throttled.replicas", ""}, {"index.interval.bytes", "4096"},
 	{"leader.replication.throttled.replicas", ""},
 	{"local.retention.bytes", "-2"}, {"local.retention.ms", "-2"}, {"max.compaction.lag.ms", "9223372036854775807"},

@@ -15,6 +15,7 @@ type mutant struct {
 
 var mutants = slices.Concat(
 	brokerMutants,
+	journalMutants,
 	clockMutants,
 	failoverMutants,
 	replicationMutants,
@@ -90,7 +91,7 @@ var brokerMutants = []mutant{
 	{
 		name:    "directory-unsynced",
 		bug:     "a flush does not sync the directory entries of new segments",
-		oldText: "if f.dirDirty {\n\t\tif err := l.fsys.SyncDir",
+		oldText: "if dirDirty {\n\t\tif err := l.fsys.SyncDir",
 		newText: "if false {\n\t\tif err := l.fsys.SyncDir",
 		tests:   []string{"TestCrashAtEveryChange"},
 	},
@@ -182,8 +183,8 @@ var brokerMutants = []mutant{
 	{
 		name:    "recovery-point-too-far",
 		bug:     "the recovery point covers records appended during the sync",
-		oldText: "if int64(f.end) > l.recoveryPoint.Load() {",
-		newText: "if f.end = l.End(); int64(f.end) > l.recoveryPoint.Load() {",
+		oldText: "if f.end >= l.RecoveryPoint() {",
+		newText: "if f.end = l.End(); f.end >= l.RecoveryPoint() {",
 		tests:   []string{"TestAppendDuringSync"},
 	},
 	{

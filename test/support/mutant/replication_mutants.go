@@ -21,7 +21,7 @@ var replicationMutants = []mutant{
 	},
 	{
 		name:    "hw-ignores-leader-sync",
-		bug:     "a topic with flush.messages=1 commits records that the leader has not synced",
+		bug:     "a synced topic commits records that the leader has not synced",
 		oldText: "l.cfg.Durable || l.durable < l.syncEnd",
 		newText: "l.durable < l.syncEnd",
 		tests:   simulated,
@@ -77,8 +77,8 @@ var replicationMutants = []mutant{
 	},
 	{
 		name:    "follower-fetches-before-sync",
-		bug:     "with flush.messages=1, a follower reports records that it has not synced",
-		oldText: "return pos, !durable || log.RecoveryPoint() >= end",
+		bug:     "a follower of a synced topic reports records that it has not synced",
+		oldText: "return pos, !durable || log.Durable() >= end || end < f.leaderHighWatermark",
 		newText: "return pos, true",
 		tests:   simulated,
 	},

@@ -82,6 +82,7 @@ func (c *crash) recoverNode(n *node) *node {
 		}
 	} else {
 		s.data = c.survivingContent(n)
+		s.synced = slices.Clone(s.data)
 	}
 	s.sync()
 	return s

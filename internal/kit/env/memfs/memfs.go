@@ -491,6 +491,9 @@ func (f *FS) OpenVolume(dir string) (env.Volume, error) {
 
 func (f *FS) FindDevice(string) env.Device { return f.Device }
 
+// RingBytes is tiny, so that short tests fill a ring many times.
+func (*FS) RingBytes(string) int64 { return 64 << 10 }
+
 // volume implements env.Volume for the whole FS.
 type volume struct {
 	fs     *FS

@@ -83,7 +83,10 @@ func (n *node) removeChildren() {
 
 // sync makes the visible content or entries of n durable.
 func (n *node) sync() {
-	n.synced, n.writes = slices.Clone(n.data), nil
+	for _, w := range n.writes {
+		n.synced = w.apply(n.synced)
+	}
+	n.writes = nil
 	n.durable, n.dirChanges = maps.Clone(n.children), nil
 }
 

@@ -312,7 +312,7 @@ func (r *CrashRecovery) OnRecovered(index int32, e txn.Recovered) {
 		tp := moldau.TopicPartition{Topic: ident.TransactionTopic, Partition: index}
 		r.opt.Logger.Warn("fenced transactional producers whose writes may have been lost in a machine crash, "+
 			"an unclean election or a restore; "+
-			"their open transactions are aborted; flush.messages=1 on their topics lets transactions survive a crash",
+			"their open transactions are aborted; transactions on synced topics survive a crash",
 			"partition", tp.String(), "transactional_ids", e.Fenced)
 	}
 }

@@ -7,11 +7,11 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/node/replication/partition"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/store/journal"
 )
 
 // createLogs creates the files of partitions that are about to receive their first write. It first
-// purges the checkpoint entries of deleted topics with the same names, because recovery would apply
-// them to the new logs. The logs are created and synced concurrently.
+// purges what d remembers of their earlier logs. The logs are created and synced concurrently.
 func (lm *Manager) createLogs(d *logDir, partitions []*partition.Partition) {
 	ids := make(map[moldau.TopicPartition]ident.TopicID, len(partitions))
 	for _, p := range partitions {
@@ -19,7 +19,7 @@ func (lm *Manager) createLogs(d *logDir, partitions []*partition.Partition) {
 			ids[p.Name] = p.ID
 		}
 	}
-	err := lm.purgeStaleCheckpoints(d, ids)
+	err := lm.purgeEarlierLogs(d, ids)
 	if err == nil {
 		// The mark is the position in the metadata log that this broker has applied. From it, a
 		// later startup tells a log whose topic was deleted from one whose metadata the cluster has
@@ -64,6 +64,19 @@ func (lm *Manager) forEachParallel(n int, fn func(i int)) {
 
 // maxParallelLogOps is the number of logs that are created or closed concurrently.
 const maxParallelLogOps = 64
+
+// purgeEarlierLogs must precede the arrival of the partitions' files in d. It purges what the journal and the
+// checkpoints have of their earlier logs, because recovery would apply that to the new ones.
+func (lm *Manager) purgeEarlierLogs(d *logDir, partitions map[moldau.TopicPartition]ident.TopicID) error {
+	ids := make([]journal.LogID, 0, len(partitions))
+	for tp, id := range partitions {
+		ids = append(ids, journal.LogID{Topic: id, Partition: tp.Partition})
+	}
+	if err := d.groupCommit.Journal.Forget(ids...); err != nil {
+		return err
+	}
+	return lm.purgeStaleCheckpoints(d, partitions)
+}
 
 // purgeStaleCheckpoints durably rewrites each checkpoint of d that has a stale entry under the name
 // of one of the partitions. A stale entry belongs to a partition that has left d.

@@ -6,7 +6,7 @@
 //  1. [Open] locks the directories. Once the node knows its cluster, [Manager.Load] formats or
 //     verifies them and reads their checkpoints. It opens no log,
 //     because only the metadata can tell which logs should exist.
-//  2. [Manager.Start] starts each directory's workers and flusher, and the monitor that detects
+//  2. [Manager.Start] starts each directory's workers, flusher and journal, and the monitor that detects
 //     failed and full disks.
 //  3. Each metadata change is applied through an [Update]. The first one adds all partitions. The
 //     workers open, create and delete logs, so an update does not wait for recovery.
@@ -48,6 +48,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/filecache"
+	"github.com/moldau/moldau/internal/store/journal"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
 
@@ -95,6 +96,11 @@ type Manager struct {
 	workers      struct {
 		running  sync.WaitGroup
 		stopping atomic.Bool // queued logs are no longer opened
+	}
+
+	journals struct {
+		allow   sync.Once
+		allowed chan struct{} // closed once the cluster's level allows a journal
 	}
 
 	// These fields track the recovery at startup.
@@ -171,6 +177,7 @@ func Open(opt Options) (*Manager, error) {
 	lm.previousRun.takenMarkers = make(map[*logDir]ident.BrokerEpoch)
 	lm.pools.Producers.Max = int(opt.ProducerStateBytes / commitlog.ProducerBytes)
 	lm.pools.Producers.Exceeded = env.NewSignal()
+	lm.journals.allowed = make(chan struct{})
 	lm.monitor.wake = env.NewSignal()
 	lm.cleaner = newCleaner(lm)
 	lm.checkpointRequests.wake = env.NewSignal()
@@ -240,6 +247,7 @@ func (lm *Manager) Start(opt StartOptions) {
 	lm.tasks.Go("truncate logs", lm.serveCheckpointRequests)
 	for _, d := range lm.dirs {
 		lm.tasks.Go("flusher", func(ctx context.Context) { d.flusher.Run(ctx.Done(), lm.CheckpointRecoveryPoints) })
+		lm.tasks.Go("journal", func(ctx context.Context) { lm.runJournal(ctx, d) })
 	}
 }
 
@@ -306,7 +314,14 @@ func (lm *Manager) closeLogs(epoch ident.BrokerEpoch) map[*partition.Directory]e
 		// A clean marker would hide a machine crash from the next start, although the transactional
 		// producers that may have lost records in it are not fenced yet.
 		isRecovering := d.lostPower() && !lm.CrashForgotten()
-		if dirty[d.handle] || d.handle.Failure() != nil || isRecovering {
+		if dirty[d.handle] || d.handle.Failure() != nil {
+			continue
+		}
+		if err := journal.Discard(d.fs, d.path); err != nil { // all its logs are flushed
+			failures[d.handle] = fmt.Errorf("discard the journal: %w", err)
+			continue
+		}
+		if isRecovering {
 			continue
 		}
 		if err := d.WriteCleanMarker(epoch); err != nil {

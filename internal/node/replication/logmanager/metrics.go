@@ -135,13 +135,21 @@ func writeFlushes(w *metric.Writer, dirs []DirInfo) {
 	for _, d := range dirs {
 		if d.Flusher != nil {
 			w.Histogram("moldau_log_sync_duration_seconds",
-				"Time per log flush, which may cover several logs", &d.Flusher.SyncDuration, "directory", d.Path)
+				"Time per log flush or journal commit, which may cover several logs",
+				&d.Flusher.SyncDuration, "directory", d.Path)
 		}
 	}
 	for _, d := range dirs {
 		if d.Flusher != nil {
 			w.Gauge("moldau_log_directory_unsynced_bytes", "Bytes appended but not yet synced to disk",
 				float64(d.Flusher.Unsynced()), "directory", d.Path)
+		}
+	}
+	for _, d := range dirs {
+		if d.Flusher != nil {
+			used, _ := d.Flusher.JournalUsage()
+			w.Gauge("moldau_log_directory_journal_bytes", "Bytes of the journal that await a checkpoint",
+				float64(used), "directory", d.Path)
 		}
 	}
 }

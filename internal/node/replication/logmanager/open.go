@@ -140,6 +140,9 @@ func (lm *Manager) loadDir(d *logDir) error {
 	if d.previousRun.shutdown, err = d.BeginBoot(lm.env.BootID(), hasLostNothing); err != nil {
 		return err
 	}
+	if err := lm.replayJournal(d); err != nil {
+		return err
+	}
 	if err := d.load(); err != nil {
 		return err
 	}

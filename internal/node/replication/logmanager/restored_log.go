@@ -83,7 +83,7 @@ func (lm *Manager) restoreLog(l *restoredLog) {
 		return
 	}
 	ids := map[moldau.TopicPartition]ident.TopicID{p.Name: p.ID}
-	err := lm.purgeStaleCheckpoints(d, ids)
+	err := lm.purgeEarlierLogs(d, ids)
 	if err == nil {
 		_, err = lm.saveMark(d)
 	}

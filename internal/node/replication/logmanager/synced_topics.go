@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/replication/partition"
 	"github.com/moldau/moldau/internal/proto/ident"
 )
@@ -20,6 +21,7 @@ import (
 // removed before any other value takes effect. The config alone is not enough evidence after a
 // crash, because it may have changed just before the crash, or between the crash and the restart.
 type syncedTopics struct {
+	env        env.Env
 	logger     *slog.Logger
 	dirs       []*logDir
 	partitions *partition.Table
@@ -30,6 +32,8 @@ type syncedTopics struct {
 		listed map[*logDir]map[ident.TopicID]bool // the content of the files; nil if absent
 		stale  map[*logDir]bool                   // the last write failed
 		wanted map[ident.TopicID]bool             // the topics with flush.messages=1
+		// isSaved means that each file lists the wanted topics. Most metadata changes then cost nothing here.
+		isSaved bool
 		// postponed holds the settings of listed topics that are to stop syncing. They take effect
 		// when the topic has been removed from the lists.
 		postponed map[ident.TopicID]*partition.Settings
@@ -40,7 +44,7 @@ type syncedTopics struct {
 }
 
 func newSyncedTopics(lm *Manager, atStart *metadata.Image) *syncedTopics {
-	t := &syncedTopics{logger: lm.logger, dirs: lm.dirs, partitions: lm.partitions}
+	t := &syncedTopics{env: lm.env, logger: lm.logger, dirs: lm.dirs, partitions: lm.partitions}
 	t.mu.listed = make(map[*logDir]map[ident.TopicID]bool)
 	t.mu.stale = make(map[*logDir]bool)
 	t.mu.wanted = make(map[ident.TopicID]bool)
@@ -55,11 +59,13 @@ func newSyncedTopics(lm *Manager, atStart *metadata.Image) *syncedTopics {
 // configureLocked records the new settings of a topic and returns those that its partitions may use
 // now.
 func (t *syncedTopics) configureLocked(id ident.TopicID, s *partition.Settings) *partition.Settings {
-	t.forgetLocked(id)
 	if s.FlushMessages == 1 {
+		t.mu.isSaved = t.mu.isSaved && t.mu.wanted[id]
 		t.mu.wanted[id] = true
+		delete(t.mu.postponed, id)
 		return s
 	}
+	t.forgetLocked(id)
 	if !t.isListedLocked(id) {
 		return s
 	}
@@ -71,6 +77,7 @@ func (t *syncedTopics) configureLocked(id ident.TopicID, s *partition.Settings) 
 
 // forgetLocked drops what configureLocked recorded for a topic.
 func (t *syncedTopics) forgetLocked(id ident.TopicID) {
+	t.mu.isSaved = t.mu.isSaved && !t.mu.wanted[id]
 	delete(t.mu.wanted, id)
 	delete(t.mu.postponed, id)
 }
@@ -92,31 +99,39 @@ func (t *syncedTopics) finishRecovery() {
 // saveLocked updates the list in each directory and then applies the postponed settings. A failed
 // write is retried by the next call.
 func (t *syncedTopics) saveLocked() {
-	for _, d := range t.dirs {
-		old := t.mu.listed[d]
-		// The absence of the file tells recovery that the directory was restored or
-		// repaired. After a possible power loss, the file stays absent until recovery has finished.
-		// A second crash would otherwise start a recovery that no longer knows this.
-		mustStayAbsent := old == nil && d.lostPower() && t.mu.recovering != nil
-		if d.handle.Failure() != nil || mustStayAbsent {
-			continue
+	if !t.mu.isSaved {
+		t.mu.isSaved = true
+		for _, d := range t.dirs {
+			isComplete := d.handle.Failure() != nil || t.saveDirLocked(d)
+			t.mu.isSaved = t.mu.isSaved && isComplete
 		}
-		next := t.flushUnlistedLocked(old)
-		if old != nil && !t.mu.stale[d] && maps.Equal(old, next) {
-			continue
-		}
+	}
+	t.applyPostponedLocked()
+}
+
+// saveDirLocked reports whether the file of d now lists exactly the wanted topics.
+func (t *syncedTopics) saveDirLocked(d *logDir) (isComplete bool) {
+	old := t.mu.listed[d]
+	// The absence of the file tells recovery that the directory was restored or
+	// repaired. After a possible power loss, the file stays absent until recovery has finished.
+	// A second crash would otherwise start a recovery that no longer knows this.
+	if old == nil && d.lostPower() && t.mu.recovering != nil {
+		return false
+	}
+	next := t.flushUnlistedLocked(old)
+	if old == nil || t.mu.stale[d] || !maps.Equal(old, next) {
 		err := d.WriteSyncedTopics(next)
 		t.mu.stale[d] = err != nil
 		if err != nil {
 			t.logger.Warn("cannot update the list of synced topics; "+
-				"listed topics keep flush.messages=1 until the next metadata change",
+				"listed topics stay synced until the next metadata change",
 				"directory", d.path, "error", err)
 			// The file may have either content. Keep syncing the topics of both.
 			maps.Copy(next, old)
 		}
 		t.mu.listed[d] = next
 	}
-	t.applyPostponedLocked()
+	return !t.mu.stale[d] && len(next) == len(t.mu.wanted)
 }
 
 // flushUnlistedLocked flushes the wanted topics that are missing from listed, and returns the
@@ -130,12 +145,24 @@ func (t *syncedTopics) flushUnlistedLocked(listed map[ident.TopicID]bool) map[id
 	if !missing {
 		return next
 	}
+	var unlisted []*partition.Partition
 	for _, p := range t.partitions.All() {
-		if !next[p.ID] || listed[p.ID] {
-			continue
+		switch {
+		case !next[p.ID] || listed[p.ID]:
+		case t.mu.recovering != nil && t.mu.recovering.TopicByID(p.ID) != nil:
+			delete(next, p.ID)
+		default:
+			unlisted = append(unlisted, p)
 		}
-		isRecovering := t.mu.recovering != nil && t.mu.recovering.TopicByID(p.ID) != nil
-		if isRecovering || p.FlushIfDirty() != nil {
+	}
+	const workers = 64 // when an upgrade is finalized, these are all partitions
+	errs := make([]error, len(unlisted))
+	_ = t.env.Parallel("flush synced topics", len(unlisted), workers, func(i int) error {
+		errs[i] = unlisted[i].FlushIfDirty()
+		return nil
+	})
+	for i, p := range unlisted {
+		if errs[i] != nil {
 			delete(next, p.ID)
 		}
 	}

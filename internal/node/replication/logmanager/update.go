@@ -109,10 +109,8 @@ func (lm *Manager) attachEmptyLog(d *logDir, p *partition.Partition) error {
 	return p.FinishLoading(commitlog.New(lm.logOptions(d, p)), 0 /* high watermark */)
 }
 
-// DeletePartition unregisters a partition, if it exists, and deletes its log in the background. It
-// also forgets what ConfigureTopic recorded for the topic. That is safe for its other partitions
-// here: they keep flushing as they do, and the topic is just not listed as synced until it is
-// configured again. If delta deletes the whole topic, the log is set aside for an undelete.
+// DeletePartition unregisters a partition, if it exists, and deletes its log in the background. If delta
+// deletes the whole topic, the log is set aside for an undelete.
 func (u *Update) DeletePartition(delta *metadata.Delta, id ident.TopicID, index int32) {
 	if p := u.lm.partitions.Remove(id, index); p != nil {
 		topic, log := delta.New.DeletedTopic(id), p.Log()
@@ -123,7 +121,19 @@ func (u *Update) DeletePartition(delta *metadata.Delta, id ident.TopicID, index 
 		}
 		u.lm.removeDamagedCopies(p) // the faulty logs that were kept when p replaced them
 	}
-	u.lm.syncedTopics.forgetLocked(id)
+	if !u.hostsAny(delta.New.TopicByID(id)) {
+		u.lm.syncedTopics.forgetLocked(id)
+	}
+}
+
+// hostsAny reports whether a partition of topic is registered here. topic may be nil.
+func (u *Update) hostsAny(topic *metadata.Topic) bool {
+	for i := 0; topic != nil && i < len(topic.Partitions); i++ {
+		if u.lm.partitions.Get(topic.ID, int32(i)) != nil {
+			return true
+		}
+	}
+	return false
 }
 
 // Commit saves the lists of synced topics and starts loading the logs of the added partitions. The

@@ -36,11 +36,12 @@ type Waiter interface {
 // Append assigns offsets to b in place and appends it to the log. b must be one batch that has been
 // validated against the topic config.
 //
-// If acksAll is set or the topic is durable (flush.messages=1), and the high watermark has not yet
-// passed the batch, the append is pending: w is later called with index and the outcome. w may be
-// nil. Such a batch is rejected while the ISR is smaller than min.insync.replicas (L-12). Any other
-// append is pending only before a planned leader change or while no follower fetches; see
-// replica.Leader.DelayAck.
+// If acksAll is set and the high watermark has not yet passed the batch, the append is pending: w is later
+// called with index and the outcome. w may be nil. Such a batch is rejected while the ISR is smaller than
+// min.insync.replicas (L-12). With Settings.IsFlushExplicit, that holds for every append with a Waiter.
+//
+// Any other append to a durable topic is pending until the leader's disk has it. It waits for followers only
+// before a planned leader change or while none fetches; see replica.Leader.DelayAck.
 //
 // An I/O error takes the partition offline; a full disk does not. A corrupt log rejects every
 // append with commitlog.ErrCorrupt, whose message may be sent to the client.
@@ -92,6 +93,9 @@ func (p *Partition) appendAndAddWaiter(
 	case p.mu.leader.DelayAck(pending.end, opts.FetchTimes, p.flusher.env.Clock.Now()):
 		res.Pending = true
 		p.mu.delayed.add(pending)
+	case p.mu.leader.SyncedEnd() < pending.end:
+		res.Pending = true
+		p.mu.syncing.add(pending)
 	}
 	return res, toNotify, code, err
 }
@@ -104,8 +108,7 @@ func (p *Partition) CanAppend() bool {
 	return p.unavailableCode() == errcode.None && p.mu.leader != nil && p.mu.leader.EnoughInSync()
 }
 
-// appendLocked checks and writes b. awaited means that the producer expects a response. A durable topic
-// treats such a write as if it had acks=all.
+// appendLocked checks and writes b. awaited means that the producer expects a response.
 func (p *Partition) appendLocked(
 	opts AppendOptions, b record.Batch, acksAll, awaited bool,
 ) (AppendResult, notifications, errcode.Code, error) {
@@ -114,6 +117,7 @@ func (p *Partition) appendLocked(
 	}
 	leader, settings := p.mu.leader, p.settings.Load()
 	corruption := p.log.Load().Corruption()
+	acksAll = acksAll || (awaited && settings.IsFlushExplicit)
 	switch {
 	case !p.leadsLocked(opts):
 		return AppendResult{}, notifications{}, errcode.NotLeaderOrFollower, nil
@@ -126,7 +130,7 @@ func (p *Partition) appendLocked(
 		return AppendResult{}, notifications{}, errcode.NotEnoughReplicas, errUndeleting // clients retry this code
 	case p.mu.interrupted.has(b.ProducerID()) && !opts.resolves:
 		return AppendResult{}, notifications{}, errcode.NotEnoughReplicas, nil
-	case (acksAll || (awaited && leader.Durable())) && !leader.EnoughInSync():
+	case acksAll && !leader.EnoughInSync():
 		return AppendResult{}, notifications{}, errcode.NotEnoughReplicas, nil
 	}
 	res, written, err := p.writeLocked(opts, b, settings)
@@ -143,7 +147,7 @@ func (p *Partition) appendLocked(
 		before := p.HighWatermark()
 		if opts.Sync {
 			leader.RequireSync(res.Last + 1)
-			p.flusher.enqueue(p)
+			p.requestSync()
 		}
 		leader.Appended(res.Last+1, p.flusher.env.Clock.Now())
 		toNotify = p.publishHighWatermarkLocked()
@@ -158,7 +162,7 @@ func (p *Partition) appendLocked(
 	if !p.Online() { // another log failed the directory during the write; do not acknowledge
 		return AppendResult{}, toNotify, errcode.KafkaStorageError, p.failureLocked()
 	}
-	res.Pending = (acksAll || leader.Durable()) && p.HighWatermark() <= res.Last
+	res.Pending = acksAll && p.HighWatermark() <= res.Last
 	return res, toNotify, errcode.None, nil
 }
 
@@ -209,20 +213,29 @@ func (p *Partition) requestFlushLocked(bytes, records int64, s *Settings) {
 		p.flusher.wakeBackground()
 	}
 	p.mu.unsynced.bytes += bytes
-	if s.durable() {
-		p.flusher.enqueue(p) // syncs at once
+	p.flusher.requestWriteback(p)
+	if p.syncsEachAppendLocked() {
+		p.mu.unsynced.rolled = false // the journal takes nothing from a new segment before a flush
+		p.requestSync()
 		return
 	}
-	p.flusher.requestWriteback(p)
 	p.mu.unsynced.records += records
+	hasReachedCount := !s.durable() && p.mu.unsynced.records >= s.FlushMessages
 	switch {
-	case p.mu.unsynced.rolled || p.mu.unsynced.records >= s.FlushMessages:
+	case p.mu.unsynced.rolled || hasReachedCount:
 		p.mu.unsynced.rolled = false
 		p.mu.unsynced.records = 0
 		p.scheduleFlushLocked(0 /* delay */)
 	case !p.mu.unsynced.flushScheduled:
 		p.scheduleFlushLocked(s.flushInterval())
 	}
+}
+
+// syncsEachAppendLocked reports whether something waits for the sync of each append. Nothing does while a follower
+// copies a backlog.
+func (p *Partition) syncsEachAppendLocked() bool {
+	isCopy := p.mu.leader == nil && p.Lag() > 0
+	return p.settings.Load().durable() && !isCopy
 }
 
 // scheduleFlushLocked schedules a background flush of the log within d.
@@ -243,21 +256,21 @@ func (p *Partition) Flush() error {
 	return p.finishFlush(log, err)
 }
 
-// FlushIfDirty is Flush, unless everything is synced already. It returns ErrOffline if the log is
+// FlushIfDirty is Flush, unless everything is durable already. It returns ErrOffline if the log is
 // not open, so that nil means that all earlier appends are on disk.
 func (p *Partition) FlushIfDirty() error {
 	log := p.Log()
 	switch {
 	case log == nil:
 		return ErrOffline
-	case log.RecoveryPoint() >= log.End():
+	case log.Durable() >= log.End():
 		return nil
 	}
 	return p.Flush()
 }
 
-// finishFlush applies the result err of flushing log: it advances the high watermark, updates the
-// flusher's byte counts and schedules the next flush if one is needed.
+// finishFlush applies the result err of flushing log, or of a commit of the journal: it advances the high
+// watermark, updates the flusher's byte counts and schedules the next flush if one is needed.
 func (p *Partition) finishFlush(log *commitlog.Log, err error) error {
 	switch {
 	case err == nil || commitlog.IsTransient(err): // the partition stays online
@@ -268,14 +281,21 @@ func (p *Partition) finishFlush(log *commitlog.Log, err error) error {
 		return err
 	}
 	p.mu.Lock()
-	var toNotify notifications
+	toNotify := p.finishFlushLocked(log, err)
+	p.mu.Unlock()
+	p.notify(toNotify)
+	return err
+}
+
+// finishFlushLocked takes an err that is nil or transient.
+func (p *Partition) finishFlushLocked(log *commitlog.Log, err error) (toNotify notifications) {
 	if p.Online() && p.log.Load() == log { // a log that has moved needs nothing: its copy is already synced
 		if p.mu.leader != nil {
-			p.mu.leader.Flushed(min(log.RecoveryPoint(), log.End()))
+			p.mu.leader.Flushed(min(log.Durable(), log.End()))
 			toNotify = p.publishHighWatermarkLocked()
 		}
 		if err == nil {
-			p.resumeFetchesLocked() // with flush.messages=1, a follower fetches only after a sync
+			p.resumeFetchesLocked() // a durable topic's follower fetches only after a sync
 		}
 		p.hasCopied.Store(false)
 		remaining := log.UnsyncedBytes()
@@ -288,7 +308,7 @@ func (p *Partition) finishFlush(log *commitlog.Log, err error) error {
 		switch {
 		case err != nil:
 			p.scheduleFlushLocked(flushRetryInterval)
-		case p.mu.unsynced.bytes > 0 && !p.settings.Load().durable():
+		case p.mu.unsynced.bytes > 0 && !p.syncsEachAppendLocked():
 			p.scheduleFlushLocked(p.settings.Load().flushInterval())
 		case p.mu.unsynced.flushScheduled:
 			p.mu.unsynced.flushScheduled = false
@@ -298,9 +318,7 @@ func (p *Partition) finishFlush(log *commitlog.Log, err error) error {
 		// the files for that could not be created, this flush was scheduled to retry it.
 		toNotify.logRestart = p.mu.logRestart != nil
 	}
-	p.mu.Unlock()
-	p.notify(toNotify)
-	return err
+	return toNotify
 }
 
 // setUnsyncedLocked sets this log's unsynced byte count to n and adjusts the flusher's total.

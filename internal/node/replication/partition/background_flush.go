@@ -239,7 +239,6 @@ func (f *Flusher) popLargestLocked(n int64) (ps []*Partition) {
 
 // flushInBackground syncs logs that no append is waiting for, and measures the speed of the disk.
 func (f *Flusher) flushInBackground(ps []*Partition) {
-	ps = f.enqueueAwaited(ps)
 	if len(ps) == 0 {
 		return
 	}
@@ -298,61 +297,4 @@ func split(ps []*Partition, match func(*Partition) bool) (matching, others []*Pa
 		}
 	}
 	return matching, others
-}
-
-// flushTogether syncs logs, if possible with one sync of the whole volume. That can take long, so the
-// workers do not wait for it, but sync their logs individually. The sync may write ownBytes of dirty data
-// without that counting as foreign.
-func (f *Flusher) flushTogether(ps []*Partition, ownBytes int64) {
-	switch {
-	case len(ps) < 2 || f.volume == nil:
-		f.flushOneByOne(ps)
-	case !f.hasForeignData(len(ps), ownBytes) && f.beginBackgroundRound():
-		f.syncRound(ps, &f.mu.background)
-	default: // they have become due together, so the last of a sequence would be late
-		f.flushInParallel(ps)
-	}
-}
-
-func (f *Flusher) flushOneByOne(ps []*Partition) {
-	for _, p := range ps {
-		f.flush(p)
-	}
-}
-
-func (f *Flusher) flushInParallel(ps []*Partition) {
-	_ = f.env.Parallel("background sync", len(ps), syncWorkers, func(i int) error {
-		f.flush(ps[i])
-		return nil
-	})
-}
-
-// enqueueAwaited hands the workers those logs in which some appends wait for a sync, such as the
-// transaction log, and returns the others. A log cannot be synced while it is in a round.
-func (f *Flusher) enqueueAwaited(ps []*Partition) (others []*Partition) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	for _, p := range ps {
-		if p.flushState.awaited {
-			f.enqueueLocked(p)
-		} else {
-			others = append(others, p)
-		}
-	}
-	f.wakeWorkersLocked(len(ps) - len(others))
-	return others
-}
-
-// beginBackgroundRound starts a round if one is allowed, and reports whether it did. It waits for the
-// end of the workers' current round, and keeps them from starting another.
-func (f *Flusher) beginBackgroundRound() bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if !f.tryBeginRoundLocked(&f.mu.background) {
-		return false
-	}
-	for f.mu.foreground.isRunning {
-		f.mu.roundEnded.Wait()
-	}
-	return true
 }

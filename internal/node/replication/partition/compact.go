@@ -42,6 +42,12 @@ func (p *Partition) Compact(
 	if !p.clusterClock().Confirms(o.Now) { // the pass would date and remove tombstones and markers
 		return commitlog.CompactionStats{}, nil
 	}
+	// Later entries of the journal lie in segments that end above o.Limit.
+	if log := p.Log(); log != nil {
+		if err := p.releaseFromJournal(log); err != nil {
+			return commitlog.CompactionStats{}, err
+		}
+	}
 	o.Volume = p.flusher.volume
 	var c *commitlog.Compaction
 	err := p.WithLog(func(log *commitlog.Log) (err error) {

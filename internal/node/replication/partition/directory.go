@@ -21,10 +21,12 @@ type Directory struct {
 	// Tier, if not nil, is called when the leader of a tiered partition has sealed a segment, and
 	// when a replica needs a producer snapshot from the remote log. It has the same restrictions as
 	// Faulted.
-	Tier    func(*Partition)
-	failure atomic.Pointer[error]
-	space   atomic.Pointer[Space] // latest measurement
-	written atomic.Int64          // record bytes appended since that measurement
+	Tier func(*Partition)
+
+	groupCommit *GroupCommit // nil without a journal
+	failure     atomic.Pointer[error]
+	space       atomic.Pointer[Space] // latest measurement
+	written     atomic.Int64          // record bytes appended since that measurement
 }
 
 // NewDirectory returns a directory that is online.

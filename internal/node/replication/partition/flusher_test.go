@@ -2,7 +2,6 @@ package partition
 
 import (
 	"errors"
-	"fmt"
 	"log/slog"
 	"sync"
 	"syscall"
@@ -82,6 +81,7 @@ func (d *testDir) add(i int, s Settings) *harness {
 		Now:       time.Now,
 		Dir:       "/data/" + tp.String(),
 		Partition: tp,
+		TopicID:   h.ID,
 		Config:    s.Log,
 	})
 	if err == nil {
@@ -113,9 +113,13 @@ func (d *testDir) resetCalls(kind string) int {
 
 // run runs the flusher until the returned function is called.
 func (d *testDir) run() (stop func()) {
-	stopped, ended := make(chan struct{}), make(chan struct{})
-	go func() { defer close(ended); d.flusher.Run(stopped, func() { d.checkpoints++ }) }()
-	return func() { close(stopped); <-ended }
+	stopped := make(chan struct{})
+	var running sync.WaitGroup
+	running.Go(func() { d.flusher.Run(stopped, func() { d.checkpoints++ }) })
+	if g := d.logDir.groupCommit; g != nil {
+		running.Go(func() { g.Run(stopped) })
+	}
+	return func() { close(stopped); running.Wait() }
 }
 
 // blockVolumeSync blocks volume syncs until the returned function is called.
@@ -131,75 +135,8 @@ func (d *testDir) blockVolumeSync() (release func()) {
 	return func() { close(released) }
 }
 
-// One volume sync covers all waiting logs, and each append completes exactly once.
-func TestManyLogsShareOneSync(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		d := newTestDir(t, 50, syncedSettings())
-		var w outcomes
-		for i, h := range d.all {
-			h.append(h.batch(1, 10), true, &w, 2*i)
-			h.append(h.batch(1, 10), true, &w, 2*i+1)
-		}
-		d.resetCalls("sync")
-		stop := d.run()
-		synctest.Wait()
-		for i := range 2 * len(d.all) {
-			w.expect(t, i, errcode.None)
-		}
-		volumes, files := d.resetCalls("syncvolume"), d.resetCalls("sync")
-		if volumes != 2 || files != 0 { // the second volume sync is for the leader epoch checkpoints
-			t.Errorf("%d syncs of the volume, %d of files", volumes, files)
-		}
-		if n := d.flusher.Unsynced(); n != 0 {
-			t.Errorf("%d bytes are counted as unsynced", n)
-		}
-		stop()
-	})
-}
-
-// Appends that arrive during a volume sync are all covered by the next round, not by concurrent
-// file syncs.
-func TestLogsWaitForTheNextRound(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		d := newTestDir(t, 16, syncedSettings())
-		var before outcomes // a log's first flush also writes its leader epoch checkpoint
-		for i, h := range d.all {
-			h.append(h.batch(1, 10), true, &before, i)
-		}
-		stop := d.run()
-		synctest.Wait()
-		release := d.blockVolumeSync()
-		d.resetCalls("syncvolume")
-		var w outcomes
-		d.flusher.mu.Lock()
-		for _, h := range d.all[:8] {
-			d.flusher.enqueueLocked(h.Partition)
-		}
-		d.flusher.mu.workAvailable.Signal()
-		d.flusher.mu.Unlock()
-		synctest.Wait()
-		d.resetCalls("sync")
-		for i, h := range d.all {
-			h.append(h.batch(1, 10), true, &w, i)
-		}
-		synctest.Wait()
-		if n := d.resetCalls("sync"); n != 0 {
-			t.Errorf("%d files were synced during the volume sync", n)
-		}
-		release()
-		synctest.Wait()
-		for i := range d.all {
-			w.expect(t, i, errcode.None)
-		}
-		if n := d.resetCalls("syncvolume"); n != 2 {
-			t.Errorf("%d syncs of the volume, want 2", n)
-		}
-		stop()
-	})
-}
-
-// A durable append that arrives during a background round does not wait for it.
-func TestAppendDuringBackgroundRound(t *testing.T) {
+// A durable append that arrives during a background sync of the volume does not wait for it.
+func TestAppendDuringVolumeSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newTestDir(t, 2, defaultSettings())
 		h := d.add(2, syncedSettings())
@@ -220,93 +157,31 @@ func TestAppendDuringBackgroundRound(t *testing.T) {
 	})
 }
 
-// With a busy durable topic, the workers are nearly always in a round.
-func TestBackgroundRoundFollowsThatOfTheWorkers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		d := newTestDir(t, 2, syncedSettings())
-		d.add(2, defaultSettings())
-		lazy := d.add(3, defaultSettings())
-		for _, h := range d.all {
-			h.append(h.batch(1, 10), false, nil, 0)
-		}
-		release := d.blockVolumeSync()
-		d.resetCalls("sync")
-		stop := d.run()
-		time.Sleep(flushIntervalMax)
-		synctest.Wait()
-		if n := d.resetCalls("syncvolume"); n != 1 {
-			t.Errorf("%d syncs of the volume run at once", n)
-		}
-		release()
-		synctest.Wait()
-		if point, files := lazy.Log().RecoveryPoint(), d.resetCalls("sync"); point != 1 || files != 0 {
-			t.Errorf("the recovery point is %d, after %d syncs of files", point, files)
-		}
-		stop()
-	})
-}
-
-// The flusher does not sync the volume for a single log, or if other logs have many unsynced bytes.
-func TestVolumeSyncIsAvoided(t *testing.T) {
-	for name, n := range map[string]int{"one": 1, "beside a busy topic": 50} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				d := newTestDir(t, n, syncedSettings())
-				d.flusher.syncRate = 1e9 // the busy topic needs no early sync
-				busy := d.add(n, defaultSettings())
-				for range 20 {
-					busy.append(busy.batch(1, 1<<20), false, nil, 0)
-				}
-				if n == 1 {
-					if err := busy.Flush(); err != nil {
-						t.Fatal(err)
-					}
-				}
-				var w outcomes
-				for i, h := range d.all[:n] {
-					h.append(h.batch(1, 10), true, &w, i)
-				}
-				d.resetCalls("syncvolume")
-				stop := d.run()
-				synctest.Wait()
-				for i := range n {
-					w.expect(t, i, errcode.None)
-				}
-				if volumes := d.resetCalls("syncvolume"); volumes != 0 {
-					t.Errorf("%d syncs of the volume", volumes)
-				}
-				stop()
-			})
-		})
-	}
-}
-
 // A failed volume sync may concern any file and is reported only once, so it takes the whole
 // directory offline.
 func TestFailedVolumeSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newTestDir(t, 20, syncedSettings())
-		lazy := d.add(20, defaultSettings())
-		lazy.append(lazy.batch(1, 10), false, nil, 0)
-		var w outcomes
-		for i, h := range d.all[:20] {
-			h.append(h.batch(1, 10), true, &w, i)
+		d := newTestDir(t, 2, defaultSettings())
+		idle := d.add(2, syncedSettings())
+		for _, h := range d.all[:2] {
+			h.append(h.batch(1, 10), false, nil, 0)
 		}
 		d.failOn("syncvolume", errDisk)
 		stop := d.run()
+		time.Sleep(flushIntervalMax)
 		synctest.Wait()
 		d.failOn("syncvolume", nil)
-		for i, h := range d.all[:20] {
-			w.expect(t, i, errcode.KafkaStorageError)
-			if !errors.Is(h.Failure(), errDisk) || h.HighWatermark() != 0 {
-				t.Fatalf("partition %d: %v, high watermark %d", i, h.Failure(), h.HighWatermark())
+		for i, h := range d.all {
+			if !errors.Is(h.Failure(), errDisk) || h.Log() != nil {
+				t.Errorf("partition %d is online after a failed volume sync: %v", i, h.Failure())
 			}
 		}
-		if !errors.Is(lazy.Failure(), errDisk) {
-			t.Error("non-durable partition is still online after a failed volume sync:", lazy.Failure())
+		if _, code, _ := idle.Append(idle.batch(1, 10), true, nil, 0); code != errcode.KafkaStorageError {
+			t.Errorf("an append got %v", code)
 		}
+		d.resetCalls("sync")
 		time.Sleep(time.Hour)
-		if lazy.Log() != nil || d.resetCalls("sync") > 20 {
+		if d.resetCalls("sync") > 0 || d.resetCalls("syncvolume") > 1 {
 			t.Error("a sync was tried after the failure")
 		}
 		stop()
@@ -378,7 +253,7 @@ func TestRecoveredRecordsAreSyncedImmediately(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		d.all, d.flusher.volume = nil, nil // no rounds: the workers sync the logs individually
+		d.all = nil
 		stop := d.run()
 		for i := range n {
 			d.add(i, syncedSettings())
@@ -531,74 +406,50 @@ func TestUnsyncedAccounting(t *testing.T) {
 	}
 }
 
-// With concurrent appends to many logs, each append completes only after it is synced.
-func TestFlusherUnderLoad(t *testing.T) {
-	d := newTestDir(t, 40, syncedSettings())
-	stop := d.run()
-	defer stop()
-	var clients sync.WaitGroup
-	for c := range 30 {
-		clients.Go(func() {
-			for i := range 50 {
-				h := d.all[(7*c+i)%len(d.all)]
-				result := make(chanWaiter, 2)
-				at, code, err := h.Append(h.batch(1, 10), true, result, i)
-				if code != errcode.None || err != nil || !at.Pending {
-					panic(fmt.Sprint(code, err, at))
-				}
-				if code := <-result; code != errcode.None || h.Log().RecoveryPoint() <= at.Last {
-					panic(fmt.Sprintf("got %v with recovery point %d for append %+v",
-						code, h.Log().RecoveryPoint(), at))
-				}
-			}
-		})
-	}
-	clients.Wait()
-}
-
 // The volume is not synced while another program has much unwritten data, but again afterwards.
 func TestNoVolumeSyncBesideAnotherProgramsWrites(t *testing.T) {
 	for _, settings := range []Settings{syncedSettings(), defaultSettings()} {
 		synctest.Test(t, func(t *testing.T) {
 			d := newTestDir(t, 20, settings)
+			d.openJournal(1 << 20)
+			defer d.run()()
 			for _, foreignBytes := range []int64{100 << 20, 1 << 20} {
 				d.fs.DirtyBytes.Store(foreignBytes)
 				for _, h := range d.all {
 					h.append(h.batch(1, 10), false, nil, 0)
 				}
-				d.flusher.mu.stopped = false
-				stop := d.run()
-				time.Sleep(flushIntervalMax)
+				time.Sleep(2 * checkpointInterval)
 				synctest.Wait()
-				stop()
-				volumes := d.resetCalls("syncvolume")
-				if d.flusher.Unsynced() != 0 || (volumes == 0) != (foreignBytes > foreignBytesMax) {
-					t.Errorf("beside %d bytes: %d syncs of the volume, and %d bytes are unsynced",
-						foreignBytes, volumes, d.flusher.Unsynced())
+				volumes, log := d.resetCalls("syncvolume"), d.all[0].Log()
+				if log.RecoveryPoint() != log.End() || (volumes == 0) != (foreignBytes > foreignBytesMax) {
+					t.Errorf("beside %d bytes: %d syncs of the volume, and the recovery point is %d of %d",
+						foreignBytes, volumes, log.RecoveryPoint(), log.End())
 				}
 			}
 		})
 	}
 }
 
-// In the transaction log, only some appends wait for a sync. The others do not take it into a round.
-func TestOccasionalSyncDuringBackgroundRound(t *testing.T) {
+// In the transaction log, only some appends wait for a sync. They do not wait for a volume sync that covers it.
+func TestOccasionalSyncDuringVolumeSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newTestDir(t, 3, defaultSettings())
 		transactions := d.all[0]
-		stop := d.run()
-		d.flusher.enqueue(transactions.Partition)
-		synctest.Wait()
+		defer d.run()()
 		release := d.blockVolumeSync()
 		for _, h := range d.all {
 			h.append(h.batch(1, 10), false, nil, 0)
 		}
 		time.Sleep(flushIntervalMax)
 		synctest.Wait()
-		if d.resetCalls("syncvolume") != 1 || transactions.Log().RecoveryPoint() != 1 {
-			t.Error("want a round for the other logs, and a separate sync of the transaction log")
-		}
+		var w outcomes
+		transactions.AppendWith(AppendOptions{Sync: true}, transactions.batch(1, 10), true, &w, 0)
+		synctest.Wait()
+		w.expect(t, 0, errcode.None)
 		release()
-		stop()
+		synctest.Wait()
+		if volumes, point := d.resetCalls("syncvolume"), transactions.Log().RecoveryPoint(); volumes == 0 || point != 2 {
+			t.Errorf("after %d syncs of the volume, the recovery point is %d", volumes, point)
+		}
 	})
 }

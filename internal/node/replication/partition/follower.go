@@ -22,7 +22,7 @@ var (
 // NextFetch returns the position from which the follower fetches in the given leader epoch.
 //
 // It returns ErrFetchDeferred while the log is being opened, created or truncated, while records of a
-// durable topic (flush.messages=1) are not synced, or while OutrunsDisk is true.
+// durable topic are not synced, or while OutrunsDisk is true.
 // It then calls resume once, when the caller should try again. resume runs with the partition's mutex
 // held, so it must neither block nor use the partition. Any other error, such as ErrNotFollower or
 // ErrOffline, ends fetching in this epoch.
@@ -38,7 +38,7 @@ func (p *Partition) NextFetch(epoch ident.LeaderEpoch, resume func()) (replica.F
 		pos, ok := f.NextFetch(log, p.settings.Load().durable())
 		switch {
 		case !ok: // a durable topic must sync its records before it reports them
-			p.flusher.enqueue(p)
+			p.requestSync()
 			reason = ErrSyncPending
 		case p.OutrunsDisk():
 			p.flusher.copies.addWaiter(p)
@@ -283,8 +283,21 @@ func (p *Partition) FinishCheckpoint(written bool) (err error) {
 // errFloorMoved abandons a truncation because compaction has merged its segment with earlier ones.
 var errFloorMoved = errors.New("the checkpointed recovery point is too high")
 
+// abandonTruncationLocked handles an error that precedes a truncation. If it is transient, the next fetch or the
+// end of the flush asks for the truncation again.
+func (p *Partition) abandonTruncationLocked(err error) (notifications, error) {
+	if !commitlog.IsTransient(err) {
+		return p.failLocked(err), err
+	}
+	p.scheduleFlushLocked(flushRetryInterval)
+	return notifications{}, nil
+}
+
 func (p *Partition) truncateLocked(r *CheckpointRequest) (toNotify notifications, err error) {
 	hw, log := p.HighWatermark(), r.log
+	if err := p.releaseFromJournal(log); err != nil {
+		return p.abandonTruncationLocked(err)
+	}
 	// Readers take no lock. Hide the records first, so that none reads their replacements as
 	// committed.
 	if r.Restarts {

@@ -9,9 +9,9 @@
 // an empty log, whose files are created at the first write. An I/O error takes it offline. It
 // becomes gone when it is removed from the broker.
 //
-// Each log directory has one Flusher. For a durable topic (flush.messages=1), the high watermark
-// advances only after a sync, so records are neither acknowledged nor readable before they are on
-// disk. Other topics are flushed in the background.
+// For a durable topic, which is the default, records are neither acknowledged nor readable before they are on
+// disk. Each log directory has a GroupCommit, which puts small appends there through a journal, and a Flusher,
+// which syncs the logs themselves. Topics that opt out are flushed in the background.
 //
 // An online partition is the leader or a follower (role.go). The leader learns its followers'
 // progress from their reads and leaves every decision to replica.Leader (replication.go).
@@ -105,7 +105,9 @@ type Partition struct {
 	watchers   watchers
 	holds      queueHolds
 	unverified atomic.Bool // the log is from lost metadata, and has not been compared with a leader's
-	hasCopied  atomic.Bool // since its last sync, the follower has received records that were already committed
+	// awaitsCommit is set while the partition is in the queue of a GroupCommit.
+	awaitsCommit atomic.Bool
+	hasCopied    atomic.Bool // since its last sync, the follower has received records that were already committed
 	// faults holds damage that leaves the partition online.
 	faults struct {
 		foundByRead atomic.Pointer[error] // the most recent corruption
@@ -132,7 +134,8 @@ type Partition struct {
 		// These fields belong to the role of leader.
 		leader        *replica.Leader
 		waiting       waitlist                            // for the high watermark
-		delayed       waitlist                            // appends with acks=1 that wait for any follower
+		syncing       waitlist                            // appends with acks=1 that wait for the disk
+		delayed       waitlist                            // appends with acks=1 that also wait for any follower
 		verifications map[ident.ProducerID][]verification // transactions being verified (KIP-890)
 		lastGuard     VerificationGuard                   // most recently issued guard
 		interrupted   *interruptedTxns                    // nil unless the topic was deleted during transactions
@@ -248,7 +251,7 @@ func (p *Partition) FinishLoading(log *commitlog.Log, hw moldau.Offset) error {
 		if log.RecoveryPoint() < log.End() { // recovery found unsynced records
 			p.scheduleFlushLocked(s.flushInterval())
 			if s.durable() {
-				p.flusher.enqueue(p) // again: a worker may have dequeued p before it was online
+				p.requestSync() // again: an earlier request may have been served before p was online
 			}
 		}
 		if log.Corruption() != nil {
@@ -435,9 +438,9 @@ func (p *Partition) unavailableCode() errcode.Code {
 
 // notifications are collected while the mutex is held and delivered by notify after it is released.
 type notifications struct {
-	done    []waiter // waiters to complete with code
-	code    errcode.Code
-	fetched []waiter // delayed appends with acks=1 that have succeeded
+	done         []waiter // waiters to complete with code
+	code         errcode.Code
+	acknowledged []waiter // pending appends with acks=1 that have succeeded
 	// stateChanged wakes all fetches, because their results may have changed without new records.
 	stateChanged bool
 	// committed and appended are the bytes that became readable for consumers and for followers. A
@@ -448,7 +451,7 @@ type notifications struct {
 
 // notify completes waiters and wakes fetches. The caller must not hold the mutex.
 func (p *Partition) notify(toNotify notifications) {
-	for _, w := range toNotify.fetched {
+	for _, w := range toNotify.acknowledged {
 		w.Committed(w.index, errcode.None)
 	}
 	for _, w := range toNotify.done {
@@ -466,11 +469,13 @@ func (p *Partition) notify(toNotify notifications) {
 }
 
 // publishHighWatermarkLocked publishes the leader's high watermark, and returns the waiters that
-// the followers' progress completes.
+// the progress of the disk and the followers completes.
 func (p *Partition) publishHighWatermarkLocked() notifications {
 	leader := p.mu.leader
 	toNotify := p.publishOffsetsLocked(leader.HighWatermark())
-	toNotify.fetched = p.mu.delayed.popUpTo(leader.FetchedEnd())
+	synced := leader.SyncedEnd()
+	fetched := p.mu.delayed.popUpTo(min(synced, leader.FetchedEnd()))
+	toNotify.acknowledged = append(p.mu.syncing.popUpTo(synced), fetched...)
 	return toNotify
 }
 

@@ -240,8 +240,10 @@ func TestMinimumISRDuringReassignment(t *testing.T) {
 	}
 }
 
-func TestSyncedTopicWaitsForFollowersWithAcksOne(t *testing.T) {
-	h := newReplicatedLeader(t, syncedSettings())
+func TestExplicitlySyncedTopicWaitsForFollowersWithAcksOne(t *testing.T) {
+	s := syncedSettings()
+	s.IsFlushExplicit = true
+	h := newReplicatedLeader(t, s)
 	var o outcomes
 	h.append(h.batch(1, 10), false, &o, 0)
 	if err := h.Flush(); err != nil {

@@ -148,7 +148,7 @@ func (p *Partition) configureLeaderLocked(l *Leadership) notifications {
 		MaxLag:          s.ReplicaLagMax,
 	}
 	end := log.End()
-	flushed := min(log.RecoveryPoint(), end)
+	flushed := min(log.Durable(), end)
 	if p.mu.leader == nil {
 		committed := max(p.HighWatermark(), p.RemoteLog().End()) // only committed records are uploaded
 		p.mu.leader = replica.NewLeader(cfg, end, flushed, min(committed, end), now)
@@ -156,8 +156,8 @@ func (p *Partition) configureLeaderLocked(l *Leadership) notifications {
 		p.mu.leader.Reconfigured(cfg, now)
 		p.mu.leader.Flushed(flushed)
 	}
-	if cfg.Durable && flushed < end { // with flush.messages=1, the high watermark waits for the sync
-		p.flusher.enqueue(p)
+	if cfg.Durable && flushed < end { // the high watermark waits for the sync
+		p.requestSync()
 	}
 	toNotify := p.publishHighWatermarkLocked()
 	if !p.mu.leader.EnoughInSync() && toNotify.code == errcode.None {

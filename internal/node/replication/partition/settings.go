@@ -19,6 +19,7 @@ type Settings struct {
 	MinInSync           int     // min.insync.replicas, or metadata.AutoMinISR
 	LogAppendTime       bool    // message.timestamp.type
 	FlushMessages       int64   // flush.messages
+	IsFlushExplicit     bool    // flush.messages is 1 by a setting, which makes acks=1 behave like acks=all
 	FlushMs             int64   // flush.ms
 	AllowsDeleteRecords bool    // cleanup.policy is not just compact, and the topic is not protected
 	// SkipTxnVerification lets a client that sends AddPartitionsToTxn itself start a transaction on

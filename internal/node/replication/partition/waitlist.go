@@ -1,12 +1,14 @@
 package partition
 
 import (
+	"slices"
+
 	"github.com/moldau/moldau"
 )
 
 // waiter is a pending append, which completes when replication passes it.
 type waiter struct {
-	end    moldau.Offset // required high watermark, or with acks=1 the offset that a follower must reach
+	end    moldau.Offset // required high watermark, or with acks=1 the offset that the disk or a follower must reach
 	Waiter               // the caller's receiver of the outcome
 	index  int           // chosen by the caller to tell its appends apart, and passed back to the Waiter
 }
@@ -48,5 +50,5 @@ func (wl *waitlist) popAll() []waiter {
 
 // popWaitersLocked removes and returns all pending appends.
 func (p *Partition) popWaitersLocked() []waiter {
-	return append(p.mu.waiting.popAll(), p.mu.delayed.popAll()...)
+	return slices.Concat(p.mu.waiting.popAll(), p.mu.syncing.popAll(), p.mu.delayed.popAll())
 }

@@ -41,7 +41,7 @@ func (rec *reconciler) topicSettings(topic string) *partition.Settings {
 
 // flushOverride returns the topic's own value of flush.messages, or "" if it has none.
 func flushOverride(im *metadata.Image, topic string) string {
-	return im.Config(metadata.Resource{Type: staterecord.TopicResource, Name: topic})["flush.messages"]
+	return im.Config(metadata.Resource{Type: staterecord.TopicResource, Name: topic})[config.FlushMessagesKey]
 }
 
 // trackFlushingTopics updates flushingTopics, and reports whether it became empty or ceased to be.
@@ -179,6 +179,7 @@ func (m *Manager) resolveSettings(
 		DirtyRatioMin:       t.MinCleanableDirtyRatio,
 		SkipTxnVerification: !live.Transactions.VerifyPartitions,
 		FlushMessages:       t.FlushMessages,
+		IsFlushExplicit:     t.IsFlushMessagesSet && t.FlushMessages == 1,
 		FlushMs:             t.FlushMs,
 		Tier:                t.Tier,
 		Schemas:             t.Schemas,

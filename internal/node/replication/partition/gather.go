@@ -1,0 +1,41 @@
+package partition
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/moldau/moldau/internal/kit/env"
+)
+
+const (
+	gatherShare = 4 // a commit is put off by at most this fraction of the last one's duration
+	gatherMax   = time.Millisecond
+	gatherSteps = 4
+)
+
+// gatherer briefly puts off a commit for the writers that the last one has released. Writers that wait for their
+// responses would otherwise form two groups that take turns, and each would wait for two commits instead of one.
+// A single writer is never delayed, nor is the first append after a pause.
+type gatherer struct {
+	waiting atomic.Int32 // the appends since the last commit began
+
+	// Only the goroutine that commits uses these.
+	expected int32 // the appends in the last commit, and those that arrived during it
+	lastEnd  time.Time
+	window   time.Duration
+}
+
+// run calls commit once the expected appends have arrived, or the time for them is over.
+func (g *gatherer) run(clock env.Clock, pause func(time.Duration), commit func()) {
+	for range gatherSteps {
+		if g.waiting.Load() >= g.expected || clock.Now().Sub(g.lastEnd) >= g.window {
+			break
+		}
+		pause(g.window / gatherSteps)
+	}
+	committed, start := g.waiting.Swap(0), clock.Now()
+	commit()
+	g.lastEnd = clock.Now()
+	g.window = min(g.lastEnd.Sub(start)/gatherShare, gatherMax)
+	g.expected = committed + g.waiting.Load()
+}

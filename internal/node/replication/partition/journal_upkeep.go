@@ -1,0 +1,76 @@
+package partition
+
+import (
+	"time"
+
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/store/commitlog"
+)
+
+// checkpointInterval is the longest that a log stays unflushed behind the journal. A checkpoint also begins
+// when half the ring is used.
+const checkpointInterval = 30 * time.Second
+
+// What checkpoints have freed is erased within two eraseIntervals, unless commits overwrite it first.
+const (
+	eraseInterval = 2 * time.Minute
+	erasePause    = 50 * time.Millisecond // between its steps, for the commits
+)
+
+func (g *GroupCommit) runCheckpoints(stop <-chan struct{}) {
+	clock := g.flusher.env.Clock
+	timer := clock.NewTimer(checkpointInterval)
+	defer timer.Stop()
+	for {
+		select {
+		case <-timer.C():
+		case <-g.checkpointDue:
+			if used, size := g.Journal.Usage(); used <= size/2 { // the signal is from before the last checkpoint
+				continue
+			}
+		case <-stop:
+			return
+		}
+		if g.checkpoint() == nil {
+			timer.Reset(env.UntilTick(clock, checkpointInterval))
+			continue
+		}
+		// The disk is full or has failed, which others report. Logs are synced in place once the ring is full.
+		timer.Reset(flushRetryInterval)
+		select {
+		case <-timer.C():
+			timer.Reset(0)
+		case <-stop:
+			return
+		}
+	}
+}
+
+// checkpoint flushes the logs that have entries in the journal, and frees the ring.
+func (g *GroupCommit) checkpoint() error {
+	return g.Journal.Checkpoint(func(logs []*commitlog.Log) error {
+		used, _ := g.Journal.Usage()
+		g.flusher.flushLogs(logs, used) // the journal sees which of them are flushed
+		return g.dir.Failure()
+	})
+}
+
+func (g *GroupCommit) runErasure(stop <-chan struct{}) {
+	clock := g.flusher.env.Clock
+	timer := clock.NewTimer(env.UntilTick(clock, eraseInterval))
+	defer timer.Stop()
+	mark := g.Journal.Freed()
+	for {
+		select {
+		case <-timer.C():
+		case <-stop:
+			return
+		}
+		if hasMore, _ := g.Journal.Erase(mark); hasMore { // the directory itself notices a full or failed disk
+			timer.Reset(erasePause)
+			continue
+		}
+		mark = g.Journal.Freed()
+		timer.Reset(env.UntilTick(clock, eraseInterval))
+	}
+}

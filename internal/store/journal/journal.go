@@ -1,0 +1,382 @@
+// Package journal makes small appends to many logs durable with one write to the disk.
+//
+// Syncing a log costs a device write for its segment and several for the file system's own records, because
+// the file has grown. A log directory therefore has a ring: a file of zeros, which never grows and is
+// overwritten in a circle. A commit copies the latest batches of many logs into the ring, and syncs only that.
+// The logs themselves are written and read as without a journal.
+//
+// A checkpoint flushes the logs and frees their part of the ring. After an unclean shutdown, [Read] returns
+// what the ring still holds, and the caller writes it back into the segments before it opens any log.
+//
+// An entry names a position in a segment file, so it must not outlive the bytes there. The caller keeps three
+// rules:
+//
+//   - [Journal.Release] precedes each truncation and each compaction of a log.
+//   - [Journal.Forget] precedes the arrival of other files for a partition that the directory has had.
+//   - [Discard] follows the replay, and precedes any other change of a log.
+//
+// The package is synchronous, like commitlog. docs/internals/flusher.md explains the design, and
+// docs/internals/format/journal.md describes the files.
+package journal
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"path/filepath"
+	"slices"
+	"sync"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/store/commitlog"
+)
+
+// LogID identifies a log within its log directory.
+type LogID struct {
+	Topic     ident.TopicID
+	Partition int32
+}
+
+// Journal is the journal of one log directory during one run of the broker. It takes no commits until Open
+// has succeeded. Its methods are safe for concurrent use, but only one checkpoint may run at a time.
+type Journal struct {
+	fsys env.FS
+	dir  string
+
+	// commit is held from the moment that a commit reads a log until its entries are in mu.held.
+	commit struct {
+		sync.Mutex
+		file  env.File // nil unless the journal is open
+		buf   []byte
+		tails []commitlog.Tail // by the index of their Append
+		// erased is the position, as in mu, up to which Erase has come. It is negative within the earlier runs.
+		erased int64
+	}
+	// save is held while the state file is written.
+	save struct {
+		sync.Mutex
+		changes int64 // mu.changes when the file was last written
+	}
+	mu struct {
+		sync.Mutex
+		state   state
+		changes int64  // counts those of state
+		next    uint64 // the sequence number of the next commit
+		held    map[LogID]heldLog
+		size    int64 // of the ring
+		// These positions count the bytes since Open, so a file position is the remainder by size. head is the
+		// end of the last commit, and start belongs to state.start. freed is start as of the saved state.
+		head, start, freed int64
+	}
+}
+
+// heldLog is a log that has entries which a replay would apply.
+type heldLog struct {
+	log      *commitlog.Log
+	end      moldau.Offset // of its last entry
+	sequence uint64        // of the commit with that entry
+}
+
+// New returns the journal of the log directory dir. It does no I/O.
+func New(fsys env.FS, dir string) *Journal {
+	j := &Journal{fsys: fsys, dir: dir}
+	j.mu.state.forgotten = make(map[LogID]uint64)
+	j.mu.held = make(map[LogID]heldLog)
+	return j
+}
+
+// Open makes the journal take commits. The previous run's journal must have been discarded. key must be random:
+// it tells the commits of this run from older ones, and from records that imitate them.
+//
+// Open keeps an existing ring whatever its size, and otherwise writes one of newBytes, unless ctx ends
+// first. It may be repeated after an error.
+func (j *Journal) Open(ctx context.Context, key uint64, newBytes int64) error {
+	path := filepath.Join(j.dir, RingName)
+	info, err := j.fsys.Stat(path)
+	isOld := err == nil && info.Size() >= ringBytesMin
+	if !isOld {
+		if err := createRing(ctx, j.fsys, j.dir, max(newBytes, ringBytesMin)); err != nil {
+			return fmt.Errorf("create %s: %w", path, err)
+		}
+	}
+	f, err := j.fsys.Open(path)
+	if err != nil {
+		return err
+	}
+	size, err := f.Size()
+	if err == nil {
+		j.mu.Lock()
+		j.mu.state.key = key
+		j.mu.changes++
+		j.mu.Unlock()
+		err = j.saveState()
+	}
+	if err != nil {
+		return errors.Join(err, f.Close())
+	}
+	j.commit.Lock()
+	defer j.commit.Unlock()
+	j.commit.file = f
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.mu.size = size / blockBytes * blockBytes
+	if isOld {
+		j.commit.erased = -j.mu.size
+	}
+	return nil
+}
+
+// createRing writes the zeros in small steps, so that the syncs of the logs do not wait long behind them.
+func createRing(ctx context.Context, fsys env.FS, dir string, size int64) error {
+	const stepBytes = 2 << 20
+	zeros := make([]byte, min(size, stepBytes))
+	return env.ReplaceFile(fsys, dir, RingName, func(w io.WriterAt) error {
+		f := w.(env.File)
+		for at := int64(0); at < size; at += stepBytes {
+			if err := ctx.Err(); err != nil {
+				return err
+			}
+			if _, err := f.WriteAt(zeros[:min(stepBytes, size-at)], at); err != nil {
+				return err
+			}
+			if err := f.Sync(); err != nil {
+				return err
+			}
+			env.DropCachedPages(f)
+		}
+		return nil
+	})
+}
+
+// Close closes the ring, and leaves its entries for the next start.
+func (j *Journal) Close() {
+	j.commit.Lock()
+	defer j.commit.Unlock()
+	if j.commit.file != nil {
+		_ = j.commit.file.Close() // each commit has been synced
+		j.commit.file = nil
+	}
+}
+
+// Usage returns the bytes of the ring that await a checkpoint, and its size. Both are 0 before Open.
+func (j *Journal) Usage() (used, size int64) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.mu.head - j.mu.freed, j.mu.size
+}
+
+// Append asks a commit to make a log's records durable.
+type Append struct {
+	ID       LogID
+	Log      *commitlog.Log
+	BytesMax int // limits the batches that the commit copies
+	// IsCommitted is the result. If it is false, the caller must flush the log instead: it has too much to copy,
+	// or the ring is full.
+	IsCommitted bool
+}
+
+// Commit makes as many of the appends durable as fit into one write. After an error the disk has failed, and
+// the journal must take no further commit.
+func (j *Journal) Commit(appends []Append) error {
+	j.commit.Lock()
+	defer j.commit.Unlock()
+	if j.commit.file == nil {
+		return nil
+	}
+	j.mu.Lock()
+	header := commitHeader{key: j.mu.state.key, sequence: j.mu.next}
+	at, limit := j.findSpaceLocked()
+	size, skipped := j.mu.size, at-j.mu.head
+	j.mu.Unlock()
+
+	buf := j.collectLocked(appends, limit)
+	defer clear(j.commit.tails) // they refer to segments
+	if len(buf) == commitHeaderLen {
+		return nil
+	}
+	buf = header.seal(buf)
+	_, err := j.commit.file.WriteAt(buf, at%size)
+	if err == nil && skipped > 0 { // Erase takes that end of the ring for overwritten
+		_, err = j.commit.file.WriteAt(make([]byte, skipped), size-skipped)
+	}
+	if env.NoSpace(err) { // Btrfs and ZFS need space to overwrite a file
+		return nil
+	}
+	if err == nil {
+		err = j.commit.file.Sync()
+	}
+	if err != nil {
+		return fmt.Errorf("commit to %s: %w", j.commit.file.Name(), err)
+	}
+
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for i, tail := range j.commit.tails {
+		if a := &appends[i]; len(tail.Batches) > 0 {
+			j.mu.held[a.ID] = heldLog{log: a.Log, end: tail.End, sequence: header.sequence}
+			a.Log.MarkDurable(tail)
+			a.IsCommitted = true
+		}
+	}
+	j.mu.next++
+	j.mu.head = at + int64(len(buf))
+	return nil
+}
+
+// findSpaceLocked returns where the next commit begins, and how many bytes it may have. A commit never wraps, so
+// the end of the ring is skipped once a large one no longer fits there.
+func (j *Journal) findSpaceLocked() (at, limit int64) {
+	at = j.mu.head
+	limit = min(CommitBytesMax, j.mu.size/4/blockBytes*blockBytes)
+	if left := j.mu.size - at%j.mu.size; left < limit {
+		at += left
+	}
+	return at, max(min(limit, j.mu.freed+j.mu.size-at), 0)
+}
+
+// collectLocked returns a commit of at most limit bytes, whose header is still blank. It marks the appends that
+// are durable already.
+func (j *Journal) collectLocked(appends []Append, limit int64) []byte {
+	buf := slices.Grow(j.commit.buf[:0], blockBytes)[:commitHeaderLen]
+	j.commit.tails = slices.Grow(j.commit.tails[:0], len(appends))[:len(appends)]
+	for i := range appends {
+		a := &appends[i]
+		if a.Log.Durable() >= a.Log.End() {
+			a.IsCommitted = true
+			continue
+		}
+		room := min(a.BytesMax, int(limit)-len(buf)-entryHeaderLen)
+		if room <= 0 {
+			continue
+		}
+		buf = slices.Grow(buf, entryHeaderLen+room)
+		batchesAt := len(buf) + entryHeaderLen
+		if tail, ok := a.Log.ReadTail(buf[batchesAt : batchesAt+room]); ok && len(tail.Batches) > 0 {
+			buf = appendEntryHeader(buf, a.ID, tail.Extent)[:batchesAt+len(tail.Batches)]
+			j.commit.tails[i] = tail
+		}
+	}
+	j.commit.buf = buf
+	return buf
+}
+
+// Checkpoint frees the ring of the commits so far. It calls flush for their logs, and frees nothing unless that
+// returns nil and has flushed them. A log that is closed or poisoned does not count, or it would keep the ring
+// forever, so flush must return an error if the disk has failed.
+func (j *Journal) Checkpoint(flush func([]*commitlog.Log) error) error {
+	j.mu.Lock()
+	next, head := j.mu.next, j.mu.head
+	held := maps.Clone(j.mu.held)
+	j.mu.Unlock()
+	logs := make([]*commitlog.Log, 0, len(held))
+	for _, id := range slices.SortedFunc(maps.Keys(held), compareLogIDs) {
+		logs = append(logs, held[id].log)
+	}
+	if err := flush(logs); err != nil {
+		return err
+	}
+	if err := j.advanceStart(held, next, head); err != nil {
+		return err
+	}
+	return j.saveState()
+}
+
+// advanceStart gives up the commits before the sequence number next, which end at the position head.
+func (j *Journal) advanceStart(flushed map[LogID]heldLog, next uint64, head int64) error {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for id, h := range flushed {
+		isForgotten := j.mu.state.forgotten[id] > h.sequence
+		if !isForgotten && h.log.RecoveryPoint() < h.end && h.log.IsWritable() {
+			return fmt.Errorf("the log in %s is not flushed up to offset %d", h.log.Dir(), h.end)
+		}
+	}
+	maps.DeleteFunc(j.mu.held, func(_ LogID, h heldLog) bool { return h.sequence < next })
+	maps.DeleteFunc(j.mu.state.forgotten, func(_ LogID, end uint64) bool { return end <= next })
+	if j.mu.state.start != next {
+		j.mu.state.start = next
+		j.mu.start = head
+		j.mu.changes++
+	}
+	return nil
+}
+
+// Release flushes a log and durably forgets its entries so far. If the caller blocks appends, the log then has
+// none. After a transient error (commitlog.IsTransient), the call may be repeated.
+func (j *Journal) Release(id LogID, log *commitlog.Log) error {
+	if log.Durable() < log.End() { // a commit could otherwise copy these batches after the next step
+		if _, err := log.Flush(); err != nil {
+			return err
+		}
+	}
+	end := j.awaitCommit()
+	j.mu.Lock()
+	h, isHeld := j.mu.held[id]
+	j.mu.Unlock()
+	if isHeld && log.RecoveryPoint() < h.end {
+		if _, err := log.Flush(); err != nil {
+			return err
+		}
+	}
+	return j.forgetBefore(end, id)
+}
+
+// Forget durably forgets all entries of some logs, which must be closed. After a transient error
+// (commitlog.IsTransient), the call may be repeated.
+func (j *Journal) Forget(ids ...LogID) error { return j.forgetBefore(j.awaitCommit(), ids...) }
+
+// awaitCommit waits for the commit in progress, and returns the sequence number of the next.
+func (j *Journal) awaitCommit() uint64 {
+	j.commit.Lock()
+	defer j.commit.Unlock()
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.mu.next
+}
+
+func (j *Journal) forgetBefore(end uint64, ids ...LogID) error {
+	j.mu.Lock()
+	for _, id := range ids {
+		h, isHeld := j.mu.held[id]
+		if !isHeld {
+			continue
+		}
+		j.mu.state.forgotten[id] = max(j.mu.state.forgotten[id], end)
+		j.mu.changes++
+		if h.sequence < end {
+			delete(j.mu.held, id)
+		}
+	}
+	hasCommitted := j.mu.next > 0
+	j.mu.Unlock()
+	if !hasCommitted {
+		return nil
+	}
+	return j.saveState() // also without a change, because the file may still be from before a checkpoint
+}
+
+// saveState brings the state file up to date. Calls that arrive during a write share the next one.
+func (j *Journal) saveState() error {
+	j.save.Lock()
+	defer j.save.Unlock()
+	j.mu.Lock()
+	changes, start := j.mu.changes, j.mu.start
+	if changes == j.save.changes {
+		j.mu.Unlock()
+		return nil
+	}
+	encoded := j.mu.state.encode()
+	j.mu.Unlock()
+	if err := env.WriteFile(j.fsys, j.dir, StateName, encoded); err != nil {
+		return fmt.Errorf("write %s of %s: %w", StateName, j.dir, commitlog.WrapTransient(err))
+	}
+	j.save.changes = changes
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.mu.freed = start
+	return nil
+}
