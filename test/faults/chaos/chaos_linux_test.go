@@ -66,7 +66,7 @@ func TestChaos(t *testing.T) {
 	table := c.createTable(seed)
 	for n, start := 1, time.Now(); !t.Failed() && (n == 1 || time.Since(start) < duration); n++ {
 		r := &round{cluster: c, number: n, dir: dir, history: newHistory(), table: table}
-		r.synced = (seed+uint64(n))%3 == 1
+		r.synced = (seed+uint64(n))%3 != 0
 		r.run(random)
 		c.checkLogsForPanics()
 		if c.certificates != nil {
@@ -136,7 +136,7 @@ func newHistory() *history.History {
 type round struct {
 	*cluster
 	number  int
-	synced  bool // the topics have flush.messages=1, as in every third round
+	synced  bool // false if the topics opt out, as in every third round
 	dir     string
 	history *history.History
 	clients []*client
@@ -222,8 +222,8 @@ func (r *round) topicConfig() map[string]*string {
 	if r.store != nil {
 		maps.Copy(config, tieredTopicConfig())
 	}
-	if r.synced {
-		config["flush.messages"] = kadm.StringPtr("1")
+	if !r.synced {
+		config["flush.messages"] = kadm.StringPtr("1000000")
 	}
 	return config
 }

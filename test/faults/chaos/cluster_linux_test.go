@@ -113,6 +113,7 @@ func startCluster(t *testing.T, dir string) *cluster {
 		}
 		must(t, os.WriteFile(n.config,
 			fmt.Appendf(nil, "%snode.id=%d\nlog.dirs=%s\n%s", nodeConfig, id, n.dataDir(), config), 0o644))
+		subject.WriteTinyJournal(t, n.dataDir())
 		n.start()
 		t.Cleanup(func() {
 			if n.process != nil && t.Failed() {

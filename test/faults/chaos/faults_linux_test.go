@@ -87,6 +87,7 @@ var faults = []fault{
 	{"kill the active controller", func(f *injection) { f.crash(f.controller()) }},
 	{"kill two nodes", func(f *injection) { f.crash(f.a, f.b) }},
 	{"kill all nodes", func(f *injection) { f.crash(f.a, f.b, f.c) }},
+	{"cut the power of all nodes", (*injection).cutAllPower},
 	{"kill a node while it starts", func(f *injection) {
 		f.crash(f.a)
 		time.Sleep(f.duration / 30)

@@ -25,8 +25,8 @@ func TestMain(m *testing.M) { os.Exit(subject.Main(m)) }
 // defaultDuration is the length of the test if POWERLOSS_TIME is not set.
 const defaultDuration = 40 * time.Second
 
-// TestPowerLoss repeatedly simulates a power loss under load.
-func TestPowerLoss(t *testing.T) {
+// plan returns the length and the random choices of a test, or skips it.
+func plan(t *testing.T) (time.Duration, *rand.Rand) {
 	if testing.Short() {
 		t.Skip("simulates power loss for most of a minute")
 	}
@@ -48,7 +48,13 @@ func TestPowerLoss(t *testing.T) {
 		seed = n
 	}
 	t.Logf("POWERLOSS_SEED=%d", seed)
-	w := newHarness(t, rand.New(rand.NewPCG(seed, 1)))
+	return length, rand.New(rand.NewPCG(seed, 1))
+}
+
+// TestPowerLoss repeatedly simulates a power loss under load.
+func TestPowerLoss(t *testing.T) {
+	length, random := plan(t)
+	w := newHarness(t, random)
 	for start := time.Now(); time.Since(start) < length || w.powerLosses < int(numLossModes) || w.hasIdleWorkload(); {
 		if time.Since(start) > length+5*time.Minute && w.hasIdleWorkload() {
 			t.Error("a workload had no acknowledgements, so it tested nothing")
@@ -73,8 +79,8 @@ func (h *harness) hasIdleWorkload() bool {
 		h.configs[0].acknowledged, h.configs[1].acknowledged) <= 0
 }
 
-// topics lists a durable topic (flush.messages=1), a durable topic with many partitions, and a
-// topic with default durability. Each log is synced individually here, because the broker uses
+// topics lists a topic with default settings, another with many partitions, and one that opts out
+// of syncing. Each log is synced individually here, because the broker uses
 // syncfs only on file systems where it is known to be durable.
 var topics = []struct {
 	name       string
@@ -91,12 +97,10 @@ type location struct {
 
 // harness holds the broker, its simulated disk and the state that the clients expect.
 type harness struct {
-	t      *testing.T
-	rand   *rand.Rand
-	disk   *disk
-	dir    string
-	broker *subject.Broker
-	umount func() error
+	t       *testing.T
+	rand    *rand.Rand
+	machine *machine
+	broker  *subject.Broker
 
 	rounds, powerLosses, acked, ackedDurable, lost int
 	sent                                           int
@@ -119,8 +123,7 @@ func newHarness(t *testing.T, r *rand.Rand) *harness {
 	w := &harness{
 		t:             t,
 		rand:          r,
-		disk:          newDisk(),
-		dir:           t.TempDir(),
+		machine:       newMachine(t),
 		ackedValues:   map[location]string{},
 		readValues:    map[location]string{},
 		sentValues:    map[string]struct{}{},
@@ -128,22 +131,15 @@ func newHarness(t *testing.T, r *rand.Rand) *harness {
 		epoch:         -1,
 		minEndOffsets: map[int32]int64{},
 	}
-	w.mount()
-	t.Cleanup(func() {
-		if err := w.umount(); err != nil {
-			t.Error(err)
-		}
-	})
-	w.broker = subject.Start(t, filepath.Join(w.dir, "data"), "log.segment.bytes=1048576",
+	w.broker = subject.Start(t, filepath.Join(w.machine.dir, "data"), "log.segment.bytes=1048576",
 		"num.recovery.threads.per.data.dir=2")
 	t.Cleanup(w.broker.Kill) // before the unmount
 	cl := w.client()
 	defer cl.Close()
 	create := func(name string, partitions int32, durable bool) {
 		config := map[string]*string{}
-		if durable {
-			one := "1"
-			config["flush.messages"] = &one
+		if !durable {
+			config["flush.messages"] = kadm.StringPtr("1000000")
 		}
 		if _, err := kadm.NewClient(cl).CreateTopic(t.Context(), partitions, 1, config, name); err != nil {
 			t.Fatal(err)
@@ -162,15 +158,6 @@ func newHarness(t *testing.T, r *rand.Rand) *harness {
 		{key: "log.cleaner.delete.retention.ms"},
 	}
 	return w
-}
-
-func (h *harness) mount() {
-	h.t.Helper()
-	umount, err := h.disk.mount(h.dir)
-	if err != nil {
-		h.t.Fatal(err)
-	}
-	h.umount = umount
 }
 
 // requireFUSE skips the test if a FUSE file system cannot be mounted, which no package installation
@@ -228,15 +215,10 @@ func (h *harness) runRound() {
 	h.check(m)
 }
 
-// losePower discards the unsynced data of a broker that has been killed.
 func (h *harness) losePower(m lossMode) {
 	h.t.Helper()
-	if err := h.umount(); err != nil {
-		h.t.Fatal(err)
-	}
-	h.disk.losePower(m, h.rand)
+	h.machine.losePower(m, h.rand)
 	h.powerLosses++
-	h.mount()
 }
 
 // runLoadAndKill runs all workloads for a random time and kills the broker while they are active.
@@ -254,7 +236,7 @@ func (h *harness) runLoadAndKill() {
 	for _, topic := range topics {
 		run(func(ctx context.Context) { h.produce(ctx, topic.name, topic.partitions, topic.durable) })
 	}
-	run(h.consumeDurable)
+	run(func(ctx context.Context) { h.consumeDurable(ctx, "ledger", "accounts") })
 	run(h.churnTopics)
 	run(func(ctx context.Context) { h.sequence.produce(ctx, h) })
 	run(func(ctx context.Context) { h.offsets.commit(ctx, h) })
@@ -340,8 +322,8 @@ func (h *harness) ageRecords() {
 
 // consumeDurable tails the durable topics and tracks what it reads. A consumer must never see a
 // record that a power loss can remove.
-func (h *harness) consumeDurable(ctx context.Context) {
-	cl := h.client(kgo.ConsumeTopics("ledger", "accounts"),
+func (h *harness) consumeDurable(ctx context.Context, topics ...string) {
+	cl := h.client(kgo.ConsumeTopics(topics...),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()), kgo.FetchMaxWait(100*time.Millisecond))
 	defer cl.Close()
 	for ctx.Err() == nil {
@@ -406,7 +388,7 @@ func (h *harness) check(m lossMode) {
 	} else {
 		h.epoch = epoch
 	}
-	ends, err := h.endOffsets(admin)
+	ends, err := h.endOffsets(admin, "ledger", "accounts", "pageviews")
 	if err != nil {
 		fail("%v", err)
 	}
@@ -478,10 +460,10 @@ func (h *harness) checkNonDurableTopic(
 }
 
 // endOffsets returns the end offsets of all partitions, retrying until every log is loaded.
-func (h *harness) endOffsets(admin *kadm.Client) (map[string]map[int32]int64, error) {
+func (h *harness) endOffsets(admin *kadm.Client, topics ...string) (map[string]map[int32]int64, error) {
 	var listed kadm.ListedOffsets
 	err := poll.Every(20 * time.Millisecond).For(30 * time.Second).Retry(func() (err error) {
-		listed, err = admin.ListEndOffsets(h.t.Context(), "ledger", "accounts", "pageviews")
+		listed, err = admin.ListEndOffsets(h.t.Context(), topics...)
 		return errors.Join(err, listed.Error())
 	})
 	if err != nil {
