@@ -200,10 +200,12 @@ bench: ## benchmark Moldau against Apache Kafka and the hardware limit
 	$(GO) run ./bench mirror $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench postgres $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench cluster $(filter -quick,$(BENCHFLAGS))
+	$(GO) run ./bench cluster -sync moldau -workloads produce,e2e,waiters $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench sustained $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench sustained -nodes 3 -rate 20 $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench tier $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench compare -tls $(filter -quick,$(BENCHFLAGS))
+	$(GO) run ./bench compare -sync both -only moldau,kafka -workloads produce $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench compare $(BENCHFLAGS)
 
 bench-streams: ## benchmark the streams library against Kafka Streams and Flink (BENCHFLAGS=-quick for a short run)

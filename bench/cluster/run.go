@@ -1,8 +1,9 @@
 // Package cluster benchmarks a three-node Moldau cluster against a three-node Apache Kafka cluster on
 // one machine.
 //
-// Both clusters run concurrently, with three replicas, min.insync.replicas=2 and otherwise default
-// settings. Each workload runs against one cluster at a time, with acks=all. The results are medians.
+// Both clusters run concurrently, with three replicas, min.insync.replicas=2, the syncs of -sync and
+// otherwise default settings. Each workload runs against one cluster at a time, with acks=all. The results
+// are medians.
 package cluster
 
 import (
@@ -27,6 +28,7 @@ Usage:
 
 Examples:
   go run ./bench cluster -quick
+  go run ./bench cluster -workloads waiters -sync moldau
   go run ./bench cluster -workloads clients,failover,silent -reps 5
   go run ./bench cluster -only moldau -workloads idle,produce -baseline /usr/local/bin/moldau
   go run ./bench cluster -only moldau -workloads partitions -o json
@@ -43,6 +45,7 @@ var workloads = []struct {
 	{"produce", "1 KiB records in 64 KiB batches to six partitions: CPU per GB, throughput and memory",
 		(*benchmark).produce},
 	{"e2e", "latency from producer to consumer at 1,000 records a second", (*benchmark).endToEnd},
+	{"waiters", "rate of 50 clients that each wait for a small record, on six partitions", (*benchmark).waiters},
 	{"company", "CPU, memory and disk writes for 50 topics, 50 producers, 100 groups and 300 records a second",
 		(*benchmark).smallCompany},
 	{"synced", "produce latency with flush.messages=1, beside 300 slow partitions", (*benchmark).syncedLatency},
@@ -100,6 +103,7 @@ func Run(args []string, stdout, stderr io.Writer) int {
 	// -quick.
 	b.Flags = subject.NewFlags("cluster", help, "moldau,kafka",
 		"short run: one repetition, small workloads, Kafka not warmed up")
+	b.AddSyncFlag(subject.SyncBoth)
 	b.StringVar(&b.workloads, "workloads", strings.Join(names, ","), "comma-separated workloads to run")
 	b.IntVar(&b.mib, "mib", 512, "MiB written by each run of the produce workload, before replication")
 	b.IntVar(&b.partitions, "partitions", 30_000, "partitions of the partitions workload")
@@ -140,7 +144,7 @@ func (b *benchmark) measure(ctx context.Context) error {
 	b.dir = dir
 	for name := range strings.SplitSeq(b.Only, ",") {
 		fmt.Fprintf(b.progress, "starting three nodes of %s\n", name)
-		o := subject.Options{Moldau: b.Moldau, Baseline: b.baseline, Heap: b.Heap}
+		o := subject.Options{Moldau: b.Moldau, Baseline: b.baseline, Heap: b.Heap, Sync: b.Sync}
 		c, err := subject.StartCluster(ctx, name, o, dir)
 		if err != nil {
 			return fmt.Errorf("start %s: %w", name, err)

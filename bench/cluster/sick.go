@@ -100,6 +100,7 @@ func (b *benchmark) withOwnCluster(ctx context.Context, name string, o subject.O
 	if o.Moldau == "" {
 		o.Moldau = shared.Binary
 	}
+	o.Sync = b.Sync
 	dir := filepath.Join(b.dir, name)
 	defer os.RemoveAll(dir)
 	c, err := subject.StartCluster(ctx, "moldau", o, dir)

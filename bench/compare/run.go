@@ -83,6 +83,7 @@ func parse(args []string, stdout, stderr io.Writer) (*options, int) {
 		Flags: subject.NewFlags("compare", help, "moldau,kafka,floor",
 			"short run: one repetition, 256 MiB, Kafka not warmed up"),
 	}
+	o.AddSyncFlag(subject.SyncNeither) // like the floor
 	o.StringVar(&o.workloads, "workloads", "", "comma-separated name prefixes of the workloads to run")
 	o.StringVar(&o.chartPath, "chart", "", "also write an SVG chart of CPU and memory usage to this file")
 	o.StringVar(&o.baseline, "baseline", "", "path of another Moldau binary, to compare with")
@@ -132,7 +133,7 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 	}()
 	for _, name := range strings.Split(o.Only, ",") {
 		fmt.Fprintf(progress, "starting %s\n", name)
-		options := subject.Options{Moldau: o.Moldau, Baseline: o.baseline, Heap: o.Heap, TLS: o.tls}
+		options := subject.Options{Moldau: o.Moldau, Baseline: o.baseline, Heap: o.Heap, TLS: o.tls, Sync: o.Sync}
 		s, err := subject.Start(ctx, name, options, dir)
 		if err != nil {
 			return nil, fmt.Errorf("start %s: %w", name, err)

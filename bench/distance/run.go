@@ -76,6 +76,7 @@ func Run(args []string, stdout, stderr io.Writer) int {
 	}
 	const quickHelp = "short run: one repetition, with one second for each measurement"
 	b := &benchmark{Flags: subject.NewFlags("distance", help, "moldau,kafka", quickHelp), progress: stderr}
+	b.AddSyncFlag(subject.SyncNeither)
 	b.StringVar(&b.workloads, "workloads", strings.Join(names, ","), "comma-separated workloads to run")
 	b.StringVar(&b.roundTrips, "round-trips", "2ms,80ms", "comma-separated round trips between the brokers")
 	b.Float64Var(&b.link.Mbit, "mbit", 0, "rate of each link in Mbit/s; 0 for no limit")
@@ -151,6 +152,7 @@ func (b *benchmark) run(ctx context.Context) (err error) {
 
 func (b *benchmark) buildSubjects(ctx context.Context) (err error) {
 	b.options.Heap = b.Heap
+	b.options.Sync = b.Sync
 	b.options.Moldau = b.Moldau
 	if b.Moldau == "" && slices.Contains(b.result.Subjects, "moldau") {
 		fmt.Fprintln(b.progress, "building Moldau")

@@ -44,6 +44,7 @@ func Run(args []string, stdout, stderr io.Writer) int {
 	o := &options{
 		Flags: subject.NewFlags("groups", usage, "moldau,kafka", "short run: one repetition, 3 seconds of commits"),
 	}
+	o.AddSyncFlag(subject.SyncBoth)
 	o.IntVar(&o.members, "members", 100, "number of members that join at once; each gets one partition")
 	o.DurationVar(&o.delay, "delay", 0,
 		"group.initial.rebalance.delay.ms for classic groups; the broker default is 3 seconds")
@@ -85,6 +86,7 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 		s, err := subject.Start(ctx, name, subject.Options{
 			Moldau:   o.Moldau,
 			Heap:     o.Heap,
+			Sync:     o.Sync,
 			Settings: []string{delay},
 		}, dir)
 		if err != nil {

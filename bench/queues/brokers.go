@@ -49,6 +49,7 @@ func (s *session) startBroker(ctx context.Context, name string, nodes int, dir s
 	o := subject.Options{
 		Moldau:   s.Moldau,
 		Heap:     s.Heap,
+		Sync:     subject.SyncBoth, // as RabbitMQ and Artemis do
 		Settings: promptRetention(),
 	}
 	switch {
@@ -88,7 +89,6 @@ func startCluster(ctx context.Context, name string, o subject.Options, dir strin
 
 // startSyncingNode starts one node that syncs records and acknowledgements before it confirms them.
 func startSyncingNode(ctx context.Context, name string, o subject.Options, dir string) (*broker, error) {
-	o.Settings = append(o.Settings, "log.flush.interval.messages=1")
 	node, err := subject.Start(ctx, name, o, dir)
 	if err != nil {
 		return nil, err

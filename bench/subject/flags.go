@@ -15,6 +15,7 @@ type Flags struct {
 	Moldau, Only, Heap, Dir string
 	Reps                    int
 	Quick, Strict           bool
+	Sync                    Syncing // see AddSyncFlag
 
 	*flag.FlagSet
 	format string
@@ -89,8 +90,10 @@ func (f *Flags) PrintResult(r Result, err error, stdout, stderr io.Writer) int {
 	switch {
 	case err != nil:
 	case f.format == "json":
+		f.Sync.writeLabel(stderr)
 		err = WriteJSON(stdout, r)
 	default:
+		f.Sync.writeLabel(stdout)
 		err = r.WriteTable(stdout)
 	}
 	if err != nil {

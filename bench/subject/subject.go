@@ -40,6 +40,7 @@ type Options struct {
 	Baseline string // path of another Moldau binary, which runs the subject "baseline"
 	Kafka    string // result of BuildKafka; if empty, it is built
 	Heap     string // Kafka's Java heap
+	Sync     Syncing
 	// Settings are broker configs as key=value. Moldau and Kafka accept the same keys.
 	Settings []string
 	// TLS encrypts the connections of clients. Only Start supports it, for Moldau and Kafka.
@@ -113,6 +114,7 @@ func BuildKafka(dir string) (string, error) {
 func newSubject(name, binary, port string, o Options, dir string) *Subject {
 	address := o.ip() + ":" + port
 	data := filepath.Join(dir, "data")
+	o.Settings = append(o.Sync.settings(name), o.Settings...)
 	// Keeping a workload's deleted topic would flush it during the next.
 	const keepNothing = "moldau.undelete.retention.ms=0"
 	if name == "moldau" || name == "baseline" {

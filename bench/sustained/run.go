@@ -57,6 +57,7 @@ func Run(args []string, stdout, stderr io.Writer) int {
 	b := &benchmark{progress: stderr}
 	b.Flags = subject.NewFlags("sustained", usage, "moldau,kafka", "short run: ten seconds, Kafka not warmed up")
 	b.SetDefault("reps", "1")
+	b.AddSyncFlag(subject.SyncNeither)
 	b.IntVar(&b.nodes, "nodes", 1, "1, or 3 for three replicas")
 	b.Float64Var(&b.megabytes, "rate", 40, "MB per second, before replication")
 	b.DurationVar(&b.duration, "duration", 2*time.Minute, "length of a run; should exceed vm.dirty_expire_centisecs")
@@ -131,7 +132,7 @@ func (b *benchmark) measureSubject(ctx context.Context, name string) error {
 }
 
 func (b *benchmark) start(ctx context.Context, name, dir string) (*subject.Cluster, error) {
-	o := subject.Options{Moldau: b.Moldau, Baseline: b.baseline, Heap: b.Heap}
+	o := subject.Options{Moldau: b.Moldau, Baseline: b.baseline, Heap: b.Heap, Sync: b.Sync}
 	if b.nodes > 1 {
 		return subject.StartCluster(ctx, name, o, dir)
 	}
