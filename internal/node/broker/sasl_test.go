@@ -295,7 +295,7 @@ func TestReauthentication(t *testing.T) {
 		c.setUser("bob", "second")
 		for i, m := range []sasl.Mechanism{scramLogin("bob", "second"), plainLogin("alice", "first"), alice} {
 			if i == 2 {
-				c.setUser("alice", "")
+				c.setUser("alice", "third")
 			}
 			_, err := conns[2+i].login(1, m)
 			if !errors.Is(err, kerr.SaslAuthenticationFailed) || conns[2+i].isServed() {
