@@ -19,6 +19,7 @@ func (d *disk) mount(dir string) (unmount func() error, err error) {
 		AttrTimeout:     &none,
 		NegativeTimeout: &none,
 		MountOptions: fuse.MountOptions{
+			DisableSplice:     true, // it fails for the large reads of a replay, and logs that
 			DirectMountStrict: true,
 			FsName:            "powerloss",
 			Name:              "powerloss",
