@@ -33,6 +33,17 @@ func (op *groupOp) firstPartitionCount(before Offset, topic ident.TopicID) parti
 	return partitionCountOf(op.cluster.TopicByID(topic))
 }
 
+// canStoreCount reports whether o has a count, and a record with tagged fields.
+func (o Offset) canStoreCount() bool { return o.firstCount != 0 && o.Expires().IsZero() }
+
+// needsCount reports whether an offset from an earlier release must be written again with its count. The next
+// load would otherwise count the partitions that are added until then. The write would hide an open
+// transaction's offset, so it waits for its end.
+func (o *offsets) needsCount(tp moldau.TopicPartition) bool {
+	c := o.byPartition[tp]
+	return c.isAdopted && c.canStoreCount() && !o.hasPending(tp)
+}
+
 // addedPartitions holds, by topic, the range of partitions that were added after a group's first
 // commit. It lacks the topics that have not grown.
 type addedPartitions map[string]partitionRange

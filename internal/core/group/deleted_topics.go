@@ -71,6 +71,7 @@ func (o *Offset) adoptTopic(im *metadata.Image, name string) {
 	}
 	if o.firstCount == 0 {
 		o.firstCount = partitionCountOf(im.TopicByID(o.topic))
+		o.isAdopted = o.isAdopted || o.canStoreCount()
 	}
 }
 
@@ -184,6 +185,6 @@ func (g *group) lagsBehindTopics(im *metadata.Image) bool {
 
 func (o *offsets) hasDeletedTopic(im *metadata.Image) bool {
 	return slices.ContainsFunc(o.allPartitions(), func(tp moldau.TopicPartition) bool {
-		return o.areOfDeletedTopic(im, tp) || o.byPartition[tp].needsTopicID(im)
+		return o.areOfDeletedTopic(im, tp) || o.byPartition[tp].needsTopicID(im) || o.needsCount(tp)
 	})
 }

@@ -30,6 +30,8 @@ func (op *groupOp) deleteExpiredOffsets() {
 			kept, _ := o.current(op.cluster, tp) // it is of no deleted topic
 			kept.isOverdue = true
 			op.writeOffset(tp, kept)
+		case op.offsets.needsCount(tp):
+			op.writeOffset(tp, o)
 		}
 	}
 	// A client that was just issued a member ID is about to join, so its group must stay.

@@ -28,7 +28,7 @@ type Offset struct {
 	CommitMs int64         // the time of the commit, in Unix milliseconds
 	Epoch    ident.LeaderEpoch
 
-	isAdopted    bool           // its record has no topic ID
+	isAdopted    bool           // its record has no topic ID or no firstCount
 	isOverdue    bool           // it was kept at the end of its retention, and has no metric
 	topic        ident.TopicID  // tells the topic from a later one with its name; zero if unknown
 	firstCount   partitionCount // of the topic, at the group's first commit in this partition
