@@ -65,6 +65,7 @@ var timestampMinVersion = map[int64]int16{
 const remoteLookups = 32
 
 func listOffsets(h *Handlers, c *server.Call, req *kmsg.ListOffsetsRequest) server.Pending {
+	c.AwaitProduces()
 	resp := kmsg.NewPtrListOffsetsResponse()
 	im := h.Metadata.Image()
 	type partitionKey struct {

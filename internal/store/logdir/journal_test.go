@@ -37,7 +37,9 @@ type modelLog struct {
 	durable int
 }
 
-func (l *modelLog) id() journal.LogID { return journal.LogID{Topic: ident.TopicID{1}, Partition: l.index} }
+func (l *modelLog) id() journal.LogID {
+	return journal.LogID{Topic: ident.TopicID{1}, Partition: l.index}
+}
 
 func (l *modelLog) open(fsys env.FS) (*commitlog.Log, error) {
 	tp := moldau.TopicPartition{Topic: "t", Partition: l.index}

@@ -80,7 +80,7 @@ func TestSourceRejectsWhatSQLCannotFix(t *testing.T) {
 	r := withSource(newRig(t), plainTable+`CREATE TABLE swap (id int PRIMARY KEY DEFERRABLE);
 		CREATE VIEW v AS SELECT 1; CREATE TABLE "a b" (id int PRIMARY KEY); CREATE TABLE a_b (id int PRIMARY KEY);
 		CREATE TABLE p (id int PRIMARY KEY) PARTITION BY LIST (id); CREATE TABLE p1 PARTITION OF p DEFAULT`)
-	r.moldau("topic", "create", r.topic("a"))
+	r.moldau("topic", "create", r.topic("a"), "-c", "flush.messages=1000")
 	if err := r.kafka.ProduceSync(t.Context(), &kgo.Record{Topic: r.topic("a")}).FirstErr(); err != nil {
 		t.Fatal(err)
 	}

@@ -142,6 +142,15 @@ func (c *Call) PrepareToBlock() (closed <-chan struct{}) {
 	return c.conn.closed
 }
 
+// AwaitProduces blocks until the connection's earlier Produce requests have their responses, so that the
+// handler sees their records (W-5).
+func (c *Call) AwaitProduces() {
+	if c.conn != nil && c.conn.waiting.Load() > 0 {
+		c.PrepareToBlock()
+		c.conn.produces.Wait()
+	}
+}
+
 // clientSoftware is what a client has reported in ApiVersions.
 type clientSoftware struct{ name, version string }
 

@@ -59,9 +59,10 @@ type conn struct {
 	out            Reply  // finished responses that are not written yet; empty while the writer has any
 
 	// The writer goroutine and its queue are created for the first delayed response.
-	queue   chan pendingResponse
-	waiting atomic.Int32 // responses queued or being written
-	writing sync.WaitGroup
+	queue    chan pendingResponse
+	waiting  atomic.Int32   // responses queued or being written
+	produces sync.WaitGroup // those of the waiting responses that belong to Produce requests
+	writing  sync.WaitGroup
 
 	// coldBurst counts the bytes that were sent from the disk and not from the page cache, so that
 	// the connection can pause now and then in favor of producers. The goroutine that is sending

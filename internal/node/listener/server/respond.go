@@ -194,6 +194,9 @@ func (c *conn) park(p pendingResponse) error {
 // countParked adjusts the counts of responses owned by the writer goroutine.
 func (c *conn) countParked(key wire.Key, by int32) {
 	c.waiting.Add(by)
+	if key == wire.Produce {
+		c.produces.Add(int(by))
+	}
 	c.srv.metrics.Parked.Add(int64(by))
 	c.srv.metrics.Request(key).Parked.Add(int64(by))
 }
