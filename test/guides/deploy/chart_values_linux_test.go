@@ -149,6 +149,7 @@ func TestChartRendersValues(t *testing.T) {
 		{values: "networkPolicy: {enabled: true}", unwanted: "[{port: 9644}]"},
 		{values: "networkPolicy: {monitoring: []}", want: "NetworkPolicy", unwanted: "[{port: 9644}]"},
 		{values: "config: {moldau.console.listener.name: CLIENT}", want: "NetworkPolicy", unwanted: "[{port: 9644}]"},
+		{values: "env: [{name: MOLDAU_CONSOLE_LISTENER_NAME, value: CLIENT}]", unwanted: "[{port: 9644}]"},
 		{values: "networkPolicy: {enabled: false}", flags: "--is-upgrade", unwanted: "NetworkPolicy"},
 		{values: "networkPolicy: {enabled: true}", flags: "--is-upgrade", want: "NetworkPolicy"},
 		{values: egress, want: "{port: 6443}"},

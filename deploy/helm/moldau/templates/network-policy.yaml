@@ -19,6 +19,9 @@ port gives no more than metrics without a login.
 {{- if kindIs "invalid" $policy.enabled }}
 {{- $_ := set $policy "enabled" true }}
 {{- $opensConsole := hasKey (include "moldau.config" . | fromJson) "moldau.console.listener.name" }}
+{{- range .Values.env }}
+{{- $opensConsole = or $opensConsole (eq .name "MOLDAU_CONSOLE_LISTENER_NAME") }}
+{{- end }}
 {{- if and (kindIs "invalid" $policy.monitoring) (or .Values.security.secretName (not $opensConsole)) }}
 {{- $_ := set $policy "monitoring" (list (dict "namespaceSelector" dict)) }}
 {{- end }}
