@@ -143,16 +143,13 @@ func (l *Log) AppendAsFollower(b record.Batch) (AppendInfo, error) {
 	return l.appendBatch(b, l.view.Load().tail.end())
 }
 
-// AppendReplicated is AppendAsFollower for a sequence of complete batches whose offsets and epochs
+// AppendCopied is AppendAsFollower for a sequence of complete batches whose offsets and epochs
 // ascend. It writes them together, except that a new segment or an abort marker starts another
 // write. After an error, the batches of the earlier writes remain in the log. rolled reports that
 // the caller should flush the log.
-func (l *Log) AppendReplicated(batches []byte) (rolled bool, err error) {
-	return l.AppendCopied(batches, WrittenNow)
-}
-
-// AppendCopied is AppendReplicated for batches that another log got at the time written, so that the
-// copy does not renew their retention. written may be WrittenNow or WrittenAtTimestamp.
+//
+// written is the time at which another log got the batches, so that the copy does not renew their
+// retention. It may be WrittenNow or WrittenAtTimestamp.
 func (l *Log) AppendCopied(batches []byte, written moldau.Timestamp) (rolled bool, err error) {
 	for len(batches) > 0 {
 		n, rolledNow, err := l.appendRun(batches, l.view.Load().tail.end(), written)

@@ -62,7 +62,7 @@ func readBatches(t *testing.T, l *Log) (all []byte) {
 	return all
 }
 
-func TestAppendReplicatedMatchesSingleAppends(t *testing.T) {
+func TestAppendCopiedMatchesSingleAppends(t *testing.T) {
 	disk := memfs.New()
 	writes := 0
 	c := DefaultConfig()
@@ -87,7 +87,7 @@ func TestAppendReplicatedMatchesSingleAppends(t *testing.T) {
 		}
 		all = append(all, b...)
 	}
-	if rolled, err := together.AppendReplicated(all); err != nil || !rolled {
+	if rolled, err := together.AppendCopied(all, WrittenNow); err != nil || !rolled {
 		t.Fatal(rolled, err)
 	}
 	aborted, err := together.AbortedIn(0, 40)
@@ -161,7 +161,7 @@ func TestCompactionKeepsEpochBoundaries(t *testing.T) {
 		t.Fatal(err, pass.Stats())
 	}
 	pass.Abandon()
-	if _, err := follower.AppendReplicated(readBatches(t, leader)); err != nil {
+	if _, err := follower.AppendCopied(readBatches(t, leader), WrittenNow); err != nil {
 		t.Fatal(err)
 	}
 	for epoch := range ident.LeaderEpoch(4) {
