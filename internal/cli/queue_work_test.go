@@ -284,3 +284,12 @@ func TestWorkIsNotIdleWhileAPartitionIsUnavailable(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 }
+
+func TestDeletingTheGroupOfAQueueReleasesItsTopic(t *testing.T) {
+	s := newQueueShell(t, 1)
+	s.do("queue create jobs")
+	s.do("group delete jobs")
+	if out := s.mustRun("", "config", "describe", "group", "jobs"); strings.Contains(out, "moldau.queue.topics") {
+		t.Error(out)
+	}
+}

@@ -250,7 +250,7 @@ func existingGroups(ctx context.Context, cl *command.Client, names []string) ([]
 }
 
 func deleteGroups(ctx context.Context, c *command.CLI, cl *command.Client, names []string) error {
-	deleted, err := cl.Admin.DeleteGroups(ctx, names)
+	deleted, err := queue.DeleteGroups(ctx, cl.Admin, names)
 	if deleted == nil {
 		return err
 	}

@@ -17,7 +17,7 @@ func newQueuePause(c *command.CLI) *cobra.Command {
 		Use:   "pause NAME",
 		Short: "Stop the deliveries of a queue",
 		Long: `Stops the deliveries of a queue until 'moldau queue resume'. Workers stay connected,
-and finish the records that they hold. Producers, delays and retention go on.`,
+and finish the records that they hold. Producers and delays go on.`,
 		Example:           "  moldau queue pause emails",
 		Args:              command.ArgsBetween(1, 1),
 		ValidArgsFunction: completeQueues(c),

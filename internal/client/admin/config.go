@@ -119,13 +119,16 @@ func (cl *Client) TopicConfigs(
 // SourceGroup is the ConfigEntry.Source of a config that is set on a group itself.
 const SourceGroup = "group"
 
+// SourceDefault is the ConfigEntry.Source of a config that nobody has set.
+const SourceDefault = "default"
+
 // sourceNames maps a config source to the name that ConfigEntry.Source shows to users.
 var sourceNames = map[kmsg.ConfigSource]string{
 	kmsg.ConfigSourceDynamicTopicConfig:         "topic",
 	kmsg.ConfigSourceDynamicBrokerConfig:        "broker",
 	kmsg.ConfigSourceDynamicDefaultBrokerConfig: "cluster",
 	kmsg.ConfigSourceStaticBrokerConfig:         "static",
-	kmsg.ConfigSourceDefaultConfig:              "default",
+	kmsg.ConfigSourceDefaultConfig:              SourceDefault,
 	kmsg.ConfigSourceDynamicBrokerLoggerConfig:  "logger",
 	kmsg.ConfigSourceClientMetricsConfig:        "client-metrics",
 	kmsg.ConfigSourceGroupConfig:                SourceGroup,

@@ -109,6 +109,19 @@ func CheckGroupDeletion(ctx context.Context, cl *admin.Client, groups ...string)
 	return nil
 }
 
+// DeleteGroups is admin.Client.DeleteGroups for groups of any type. A queue among them stops holding back the
+// retention of its topics.
+func DeleteGroups(ctx context.Context, cl *admin.Client, groups []string) ([]string, error) {
+	deleted, err := cl.DeleteGroups(ctx, groups)
+	for _, name := range deleted {
+		configs, _ := groupConfigs(ctx, cl, name) // deleting a consumer group needs no right to read these
+		if admin.ConfigValue(configs, topicsKey) != "" {
+			err = errors.Join(err, alterGroupConfigs(ctx, cl, name, map[string]*string{topicsKey: nil}))
+		}
+	}
+	return deleted, err
+}
+
 func deleteGroupIfExists(ctx context.Context, cl *admin.Client, group string) error {
 	if _, err := cl.DeleteGroups(ctx, []string{group}); !errors.Is(err, kerr.GroupIDNotFound) {
 		return err
@@ -212,13 +225,17 @@ func topicsOfGroup(ctx context.Context, cl *admin.Client, g admin.GroupSummary) 
 // without the group it cannot tell whether they have unfinished records.
 func deleteLeftovers(ctx context.Context, cl *admin.Client, name string, notFound error) error {
 	configs, err := groupConfigs(ctx, cl, name)
-	// Create writes this config before it creates the topics and the group, and Delete
-	// deletes it last.
-	if err != nil || admin.ConfigValue(configs, deadLetterTopicKey) == "" {
+	// Create writes these configs before it creates the topics and the group, and Delete
+	// deletes them last.
+	deadLetterTopic := admin.ConfigValue(configs, deadLetterTopicKey)
+	if err != nil || deadLetterTopic+admin.ConfigValue(configs, topicsKey) == "" {
 		return cmp.Or(err, notFound)
 	}
 	q := Queue{Name: name, Configs: configs}
-	topic, err := findTopic(ctx, cl, admin.ConfigValue(configs, deadLetterTopicKey))
+	if deadLetterTopic == "" {
+		return deleteSettings(ctx, cl, q)
+	}
+	topic, err := findTopic(ctx, cl, deadLetterTopic)
 	if err != nil {
 		return err
 	}

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/client/admin"
 )
@@ -93,10 +92,14 @@ func HasReadyRecords(ctx context.Context, cl *admin.Client, queue string, topics
 	return hasReady, nil
 }
 
-// AttemptLimit returns how often a queue delivers a record. It needs DESCRIBE_CONFIGS on the group.
+// AttemptLimit returns how often a queue delivers a record, or 0 if it never gives one up. It needs
+// DESCRIBE_CONFIGS on the group.
 func AttemptLimit(ctx context.Context, cl *admin.Client, queue string) (int64, error) {
-	keys := []string{attemptsKey}
-	configs, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeGroupConfig, queue, keys, true /* withDefaults */)
+	configs, err := effectiveGroupConfigs(ctx, cl, queue)
+	isSet := func(c admin.ConfigEntry) bool { return c.Key == attemptsKey && c.Source != admin.SourceDefault }
+	if admin.ConfigValue(configs, deadLetterTopicKey) == "" && !slices.ContainsFunc(configs, isSet) {
+		return 0, err
+	}
 	return configInt(configs, attemptsKey), err
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/config"
 	"github.com/moldau/moldau/internal/core/share"
 	"github.com/moldau/moldau/internal/node/replication/partition"
 	"github.com/moldau/moldau/internal/proto/errcode"
@@ -46,6 +47,17 @@ func TestRetentionKeepsUnfinishedJobs(t *testing.T) {
 		if page := c.page(1, "/healthz"); strings.Contains(page, holdWarning) {
 			c.t.Error(page)
 		}
+	})
+}
+
+func TestSettingAnInheritedRetentionReleasesJobs(t *testing.T) {
+	withShareFetch(t, 1, shortRetention, func(c *shareFetchTest) {
+		c.alterTopic("t", "retention.ms=7000", config.InheritedRetentionKey+"=7000") // as after a failover
+		c.configureGroup(asQueue)
+		c.produceBatch("t", 0, 1, 1)
+		c.expectStartAfterAMinute(0)
+		c.alterTopic("t", "retention.ms=7000")
+		c.expectStartAfterAMinute(1)
 	})
 }
 

@@ -148,5 +148,5 @@ func deleteGroup(ctx context.Context, s *session, req deletion) (any, error) {
 	if err := req.require(ownership.Risks(conflicts)); err != nil {
 		return nil, err
 	}
-	return s.admin.DeleteGroups(ctx, []string{req.Name})
+	return queue.DeleteGroups(ctx, s.admin, []string{req.Name})
 }

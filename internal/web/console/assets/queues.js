@@ -114,7 +114,7 @@ export function queuePage(page) {
       page.params.tab === 'dead' &&
       (topic
         ? recordBrowser(page, topic, name)
-        : card(null, empty('No dead-letter topic', 'The group discards the records that fail.'))),
+        : card(null, empty('No dead-letter topic', 'The group retries the records that fail, and discards those that are rejected or reach a limit that you have set.'))),
   );
   const redriveButton = button('Redrive dead letters', () => redriveDialog(name));
   page.setHeader({ title: name, parent: ['queues', 'Queues'], status, actions: page.may.redrive && redriveButton });
