@@ -84,10 +84,11 @@ func (o *recordOutput) print(r *kgo.Record) (err error) {
 
 // recordPrinter decodes, filters and formats records.
 type recordPrinter struct {
-	decoder  recordjson.Decoder
-	filter   *recordjson.Filter
-	template recordFormat
-	isJSON   bool
+	decoder    recordjson.Decoder
+	identifier *recordjson.Identifier
+	filter     *recordjson.Filter
+	template   recordFormat
+	isJSON     bool
 	// isRequested means that the user has asked for decoding, and isImplied that the output has the
 	// default form, which is decoded as far as possible.
 	isRequested, isImplied bool
@@ -123,6 +124,7 @@ func recordWriter(ctx context.Context, c *command.CLI, o outputOptions) (recordW
 	}
 	ctx = context.WithoutCancel(ctx) // an interrupt takes effect between polls, whose records are committed
 	p.decoder.Schemas = c.Schemas(ctx)
+	p.identifier = recordjson.NewIdentifier(p.decoder.Schemas)
 	return func(dst []byte, r *kgo.Record) ([]byte, error) {
 		return p.append(ctx, dst, r)
 	}, nil
@@ -143,6 +145,7 @@ func (p *recordPrinter) append(ctx context.Context, dst []byte, r *kgo.Record) (
 		record = recordjson.Exact(r)
 	}
 	if p.isJSON {
+		p.identifier.Identify(ctx, &record)
 		return record.AppendLine(dst), nil
 	}
 	// The decoder leaves the format base64 as bytes, so its text is made here for the template.
@@ -172,12 +175,11 @@ func (p *recordPrinter) decodeAndFilter(ctx context.Context, r *kgo.Record) (rec
 		err = record.RegistryError()
 	}
 	if err != nil {
-		return record, &admin.Error{
-			Message: err.Error(),
-			Hint: command.RegistryHint +
-				", or choose formats without a schema, as in --key-format raw --value-format raw",
-			Err: err,
+		hint := command.RegistryHint + ", or choose formats without a schema, as in --key-format raw --value-format raw"
+		if _, ok := errors.AsType[recordjson.DataError](err); ok {
+			hint = "--filter and --search cannot test this record; read it without them, or start after it"
 		}
+		return record, &admin.Error{Message: err.Error(), Hint: hint, Err: err}
 	}
 	p.warn(r, "key", record.Key.Err)
 	p.warn(r, "value", record.Value.Err)

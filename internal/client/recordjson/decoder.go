@@ -36,10 +36,7 @@ type Decoder struct {
 // Decode decodes the key and the value of r. Data that does not fit its format is left as Base64,
 // with the reason in Field.Err.
 func (d *Decoder) Decode(ctx context.Context, r *kgo.Record) Record {
-	headers := make(serde.Headers, len(r.Headers))
-	for i, h := range r.Headers {
-		headers[i] = moldau.Header{Key: []byte(h.Key), Value: h.Value}
-	}
+	headers := serdeHeaders(r)
 	// The records of the coordinators' topics have their own decoding, unless the user has chosen a
 	// format.
 	out, isInternal := decodeInternal(r)
@@ -50,6 +47,14 @@ func (d *Decoder) Decode(ctx context.Context, r *kgo.Record) Record {
 		out.Value = d.decode(ctx, serde.Context{Topic: r.Topic, Headers: &headers}, d.Value, r.Value)
 	}
 	return out
+}
+
+func serdeHeaders(r *kgo.Record) serde.Headers {
+	headers := make(serde.Headers, len(r.Headers))
+	for i, h := range r.Headers {
+		headers[i] = moldau.Header{Key: []byte(h.Key), Value: h.Value}
+	}
+	return headers
 }
 
 // RegistryError returns the error of a key or value that could not be decoded because the registry is
@@ -67,6 +72,11 @@ func (r Record) RegistryError() error {
 type schemaError struct{ error }
 
 func (e schemaError) Unwrap() error { return e.error }
+
+// DataError is in Field.Err if the schema has been loaded, and the data itself cannot be decoded.
+type DataError struct{ error }
+
+func (e DataError) Unwrap() error { return e.error }
 
 // SchemaError returns the error of a key or value that has a schema ID and is not decoded, for whatever
 // reason, or nil. A filter cannot see its fields.
@@ -186,19 +196,23 @@ func (d *Decoder) decodeWithSchema(ctx context.Context, c serde.Context, b []byt
 	t, err := d.Schemas.ToJSON(ctx, c, b)
 	isSchemaLoaded := t.Type != "" // also if the data does not fit it
 	d.lookups.note(key, a, isSchemaLoaded, err)
+	if err != nil && isSchemaLoaded {
+		err = DataError{err}
+	}
 	if err != nil {
 		return undecoded(b, schemaError{err})
 	}
 	text, err := compact(t.JSON)
 	if err != nil {
-		return undecoded(b, schemaError{fmt.Errorf("read data of schema %s: %w", id, err)})
+		return undecoded(b, schemaError{DataError{fmt.Errorf("read data of schema %s: %w", id, err)}})
 	}
 	return Field{
-		Bytes:   b,
-		Format:  formatOfSchema(t.Type),
-		JSON:    text,
-		Schema:  t.SchemaID,
-		Message: t.Message,
+		Bytes:       b,
+		Format:      formatOfSchema(t.Type),
+		JSON:        text,
+		Schema:      t.SchemaID,
+		Message:     t.Message,
+		Fingerprint: t.Fingerprint,
 	}
 }
 

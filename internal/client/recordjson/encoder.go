@@ -24,6 +24,8 @@ type Encoding struct {
 	Format Format // without one, text is taken as it is
 	// Schema applies if the format has one. Its default subject is TOPIC-key or TOPIC-value.
 	Schema registry.Selector
+
+	fingerprint string // that the schema must have, if it is not empty
 }
 
 // Encoder encodes the records of one command or request. It looks up each schema once. It is not safe
@@ -35,6 +37,7 @@ type Encoder struct {
 	Schemas    Schemas // nil if there is no registry
 
 	writers map[registry.Selector]*registry.JSONWriter
+	checked map[identifiedSchema]bool // the IDs in exact bytes that have passed checkExact
 }
 
 // writersMax limits the schemas that an Encoder remembers.
@@ -83,19 +86,27 @@ func (e *Encoder) Encode(ctx context.Context, o Object) (*kgo.Record, error) {
 		return nil, err
 	}
 	key := member{
-		name:     "key",
-		json:     o.Key,
-		binary:   o.KeyBase64,
-		encoding: Encoding{o.KeyFormat, registry.Selector{ID: o.KeySchema, Message: o.KeyMessage}},
+		name:   "key",
+		json:   o.Key,
+		binary: o.KeyBase64,
+		encoding: Encoding{
+			Format:      o.KeyFormat,
+			Schema:      registry.Selector{ID: o.KeySchema, Message: o.KeyMessage},
+			fingerprint: o.KeyFingerprint,
+		},
 	}
 	if r.Key, err = e.encodeMember(ctx, r, key, e.Key); err != nil {
 		return nil, err
 	}
 	value := member{
-		name:     "value",
-		json:     o.Value,
-		binary:   o.ValueBase64,
-		encoding: Encoding{o.ValueFormat, registry.Selector{ID: o.ValueSchema, Message: o.ValueMessage}},
+		name:   "value",
+		json:   o.Value,
+		binary: o.ValueBase64,
+		encoding: Encoding{
+			Format:      o.ValueFormat,
+			Schema:      registry.Selector{ID: o.ValueSchema, Message: o.ValueMessage},
+			fingerprint: o.ValueFingerprint,
+		},
 	}
 	if r.Value, err = e.encodeMember(ctx, r, value, e.Value); err != nil {
 		return nil, err
@@ -133,7 +144,11 @@ func (e *Encoder) encodeMember(ctx context.Context, r *kgo.Record, m member, cho
 		encoding = chosen
 	}
 	if isTombstone || m.binary != nil || encoding.Format.isAuto() {
-		return exactBytes(m.name, m.json, m.binary)
+		b, err := exactBytes(m.name, m.json, m.binary)
+		if err == nil && m.encoding.fingerprint != "" && chosen.Format != Raw {
+			err = e.checkExact(ctx, r, m, b)
+		}
+		return b, err
 	}
 	b, err := e.encodeJSON(ctx, r, m.name, encoding, m.json)
 	if err != nil {
@@ -192,7 +207,8 @@ func (e *Encoder) encodeText(
 		if err != nil {
 			return nil, err
 		}
-		b, err := e.encodeJSON(ctx, r, name, Encoding{format, encoding.Schema}, inner)
+		encoding.Format = format
+		b, err := e.encodeJSON(ctx, r, name, encoding, inner)
 		return slices.Concat(b, suffix), err
 	}
 	if !encoding.Format.HasSchema() {
@@ -201,6 +217,10 @@ func (e *Encoder) encodeText(
 	w, err := e.writer(ctx, name, encoding.Schema)
 	if err != nil {
 		return nil, err
+	}
+	if encoding.fingerprint != "" && encoding.fingerprint != w.Fingerprint {
+		return nil, fmt.Errorf("schema %d of this registry is not the one that the record was read with; "+
+			"name the right one with --%s-schema", w.ID, name)
 	}
 	// The result has its schema ID in a prefix. Readers would prefer a header, and misread the prefix.
 	r.Headers = slices.DeleteFunc(slices.Clone(r.Headers), func(h kgo.RecordHeader) bool {

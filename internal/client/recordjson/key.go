@@ -154,7 +154,7 @@ func (k *Key) EncodeLike(ctx context.Context, r *kgo.Record) []byte {
 		return text
 	}
 	k.encoder.Topic = r.Topic
-	k.encoder.Key = Encoding{f.Format, registry.Selector{ID: f.Schema, Message: f.Message}}
+	k.encoder.Key = Encoding{Format: f.Format, Schema: registry.Selector{ID: f.Schema, Message: f.Message}}
 	for _, text := range [][]byte{k.text, quote(string(k.text))} { // a schema needs a string in quotes
 		encoded := &kgo.Record{Key: text}
 		if k.encoder.EncodeText(ctx, encoded) == nil {

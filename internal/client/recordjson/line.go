@@ -45,6 +45,7 @@ func (f Field) appendMembers(dst []byte, part string) []byte {
 	}
 	dst = appendDetail(dst, part, "Schema", f.Schema)
 	dst = appendDetail(dst, part, "Message", f.Message)
+	dst = appendDetail(dst, part, "Fingerprint", f.Fingerprint)
 	if f.Err != nil {
 		dst = appendDetail(dst, part, "Error", f.Err.Error())
 	}

@@ -32,6 +32,8 @@ type Field struct {
 
 	Schema  string // the ID or GUID of its schema, if it has one
 	Message string // the full name of its Protobuf message
+	// Fingerprint identifies that schema in any registry. See Identifier for data that is not decoded.
+	Fingerprint string
 	// Err says why the data is left as Base64 although a format was chosen or it appears to have a
 	// schema. It wraps serde.ErrTemporary if the registry is unavailable or denies access.
 	Err error
@@ -71,19 +73,21 @@ type Object struct {
 	Offset    *int64          `json:"offset,omitempty"`
 	Timestamp json.RawMessage `json:"timestamp,omitempty"` // Unix milliseconds; on input also RFC 3339
 
-	Key        json.RawMessage `json:"key,omitempty"`
-	KeyBase64  *[]byte         `json:"keyBase64,omitempty"`
-	KeyFormat  Format          `json:"keyFormat,omitempty"`
-	KeySchema  string          `json:"keySchema,omitempty"`
-	KeyMessage string          `json:"keyMessage,omitempty"`
-	KeyError   string          `json:"keyError,omitempty"`
+	Key            json.RawMessage `json:"key,omitempty"`
+	KeyBase64      *[]byte         `json:"keyBase64,omitempty"`
+	KeyFormat      Format          `json:"keyFormat,omitempty"`
+	KeySchema      string          `json:"keySchema,omitempty"`
+	KeyMessage     string          `json:"keyMessage,omitempty"`
+	KeyFingerprint string          `json:"keyFingerprint,omitempty"`
+	KeyError       string          `json:"keyError,omitempty"`
 
-	Value        json.RawMessage `json:"value,omitempty"`
-	ValueBase64  *[]byte         `json:"valueBase64,omitempty"`
-	ValueFormat  Format          `json:"valueFormat,omitempty"`
-	ValueSchema  string          `json:"valueSchema,omitempty"`
-	ValueMessage string          `json:"valueMessage,omitempty"`
-	ValueError   string          `json:"valueError,omitempty"`
+	Value            json.RawMessage `json:"value,omitempty"`
+	ValueBase64      *[]byte         `json:"valueBase64,omitempty"`
+	ValueFormat      Format          `json:"valueFormat,omitempty"`
+	ValueSchema      string          `json:"valueSchema,omitempty"`
+	ValueMessage     string          `json:"valueMessage,omitempty"`
+	ValueFingerprint string          `json:"valueFingerprint,omitempty"`
+	ValueError       string          `json:"valueError,omitempty"`
 
 	Headers Headers `json:"headers,omitempty"`
 }

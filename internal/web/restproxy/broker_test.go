@@ -96,7 +96,10 @@ func TestAvroThatWasReadCanBeProduced(t *testing.T) {
 	avro.expect(200, "POST /topics/t", fmt.Sprintf(body, `"\u00ff"`))
 	avro.expect(200, "POST /topics/t?avro_form=readable", fmt.Sprintf(body, `"/w=="`))
 	avro.expect(400, "POST /topics/t?avro_from=readable", fmt.Sprintf(body, `"/w=="`))
-	e.expectValues("/topics/t/records", "[/w==] [/w==]")
+	avro.expect(422, "POST /topics/t", fmt.Sprintf(body, `"/wAB"`), "avro_form=readable", "avro_form=standard")
+	avro.expect(200, "POST /topics/t?avro_form=standard", fmt.Sprintf(body, `"/wAB"`))
+	avro.expect(200, "POST /topics/t", fmt.Sprintf(body, `"", "hello"`))
+	e.expectValues("/topics/t/records", "[/w==] [/w==] [L3dBQg==] [ aGVsbG8=]")
 	const decimal = `{"type":"bytes","logicalType":"decimal","precision":9,"scale":2}`
 	quoted := fmt.Sprintf(`{"value_schema":%q,"records":[{"value":"9.5"}]}`, decimal)
 	avro.expect(422, "POST /topics/d", quoted, "avro_form=readable", "37473.81")

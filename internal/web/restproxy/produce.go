@@ -155,7 +155,9 @@ func (rq *request) beginProduce() error {
 	q := rq.query()
 	// Avro data is in the JSON encoding of Avro's specification, or in the readable form that a
 	// read returns.
-	rq.usesReadableAvroForm = q.choice("avro_form", "standard", "readable") == "readable"
+	if q.unread.Has("avro_form") {
+		rq.avroForm = q.choice("avro_form", "standard", "readable")
+	}
 	q.text("async", "") // clients of Strimzi's bridge send it, and get the outcome all the same
 	return cmp.Or(rq.authorizeWrite(), q.finish())
 }

@@ -44,9 +44,9 @@ type request struct {
 	cancel context.CancelCauseFunc
 	login
 
-	// usesReadableAvroForm is set by avro_form=readable. Avro data to produce then has the form
-	// that a read returns, instead of the JSON encoding of Avro's specification.
-	usesReadableAvroForm bool
+	// avroForm is the form of Avro data to produce: "readable" as a read returns it, "standard" for the
+	// JSON encoding of Avro's specification, or empty for that encoding unless the data fits both.
+	avroForm string
 
 	client   *client // nil unless borrowed
 	reserved int     // bytes of memory

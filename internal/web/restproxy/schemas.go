@@ -217,7 +217,8 @@ func (p *producer) resolveSchema(ctx context.Context, c formatChoice) (f resolve
 	selector := registry.Selector{
 		Version:       c.version,
 		ReaderSubject: p.topic.name + "-" + c.part,
-		AvroJSON:      !p.rq.usesReadableAvroForm,
+		AvroJSON:      p.rq.avroForm != "readable",
+		RejectBase64:  p.rq.avroForm == "",
 	}
 	if c.hasID {
 		selector.Subject = cmp.Or(c.subject, selector.ReaderSubject)
@@ -258,7 +259,7 @@ func encodeWithSchema(w *registry.JSONWriter, v jsontext.Value) ([]byte, error) 
 	}
 	if errors.Is(err, avro.ErrAmbiguousString) {
 		return nil, errorf(codeSchemaMismatch, "%v; to send values in the form that a read returns, "+
-			"add ?avro_form=readable to the URL", err)
+			"add ?avro_form=readable to the URL; for bytes in Avro's JSON encoding, add ?avro_form=standard", err)
 	}
 	if err != nil {
 		return nil, errorf(codeSchemaMismatch, "%v", err)

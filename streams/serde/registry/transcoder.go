@@ -3,6 +3,8 @@ package registry
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -20,7 +22,7 @@ import (
 type JSONCodec struct {
 	// ToJSON also returns the full name of a Protobuf message.
 	ToJSON func(payload []byte) (text []byte, message string, err error)
-	// Writer returns the conversion from JSON, according to the Message and AvroJSON of s.
+	// Writer returns the conversion from JSON, according to the Message and the Avro options of s.
 	Writer func(s Selector) (func(text []byte) (payload []byte, err error), error)
 	// Indexes returns the message indexes with which the payloads of Writer(s) begin. It is nil except
 	// for Protobuf.
@@ -49,8 +51,9 @@ type subjectSchema struct {
 
 type typedCodec struct {
 	JSONCodec
-	kind   sr.SchemaType
-	schema Schema
+	kind        sr.SchemaType
+	schema      Schema
+	fingerprint string
 }
 
 // Transcoded is a key or value as JSON.
@@ -60,6 +63,9 @@ type Transcoded struct {
 	SchemaID string // a number or a GUID
 	Schema   Schema // with which the data was written; its references must not be modified
 	Message  string // the full name of a Protobuf message
+	// Fingerprint is a hash of the schema and its references. Unlike an ID, it has one meaning in all
+	// registries.
+	Fingerprint string
 }
 
 // SchemaIDOf returns the number or GUID of the schema that a key or value refers to. It reports false
@@ -94,7 +100,12 @@ func (t *Transcoder) ToJSON(ctx context.Context, c serde.Context, b []byte) (Tra
 	if err != nil {
 		return Transcoded{}, err
 	}
-	result := Transcoded{Type: codec.kind.String(), SchemaID: id.String(), Schema: codec.schema}
+	result := Transcoded{
+		Type:        codec.kind.String(),
+		SchemaID:    id.String(),
+		Schema:      codec.schema,
+		Fingerprint: codec.fingerprint,
+	}
 	if result.JSON, result.Message, err = codec.ToJSON(payload); err != nil {
 		return result, fmt.Errorf("read data of schema %v: %w", id, err)
 	}
@@ -114,6 +125,9 @@ type Selector struct {
 	// AvroJSON selects the JSON encoding of Avro's specification instead of the form that ToJSON
 	// returns. They differ in bytes and logical types.
 	AvroJSON bool
+	// RejectBase64 applies with AvroJSON, if the author of the data may not know that the forms differ.
+	// A string that would also be valid for its bytes in the form of ToJSON is then an error.
+	RejectBase64 bool
 }
 
 // JSONWriter encodes JSON with one schema. It is safe for concurrent use.
@@ -121,6 +135,8 @@ type JSONWriter struct {
 	ID      int    // 0 if the schema was selected by GUID
 	Version int    // 0 unless the schema was selected by subject
 	Type    string // AVRO, PROTOBUF or JSON
+	// Fingerprint is as in [Transcoded].
+	Fingerprint string
 
 	id      schemaID
 	indexes []byte
@@ -146,6 +162,7 @@ func (t *Transcoder) Writer(ctx context.Context, s Selector) (*JSONWriter, error
 	}
 	w.ID = int(w.id.number)
 	w.Type = codec.kind.String()
+	w.Fingerprint = codec.fingerprint
 	if w.encode, err = codec.Writer(s); err != nil {
 		return nil, fmt.Errorf("use schema %v: %w", w.id, err)
 	}
@@ -226,7 +243,18 @@ func (t *Transcoder) newCodec(kind sr.SchemaType, s Schema, id schemaID) (*typed
 	if err != nil {
 		return nil, fmt.Errorf("load schema %v: %w", id, err)
 	}
-	return &typedCodec{codec, kind, s}, nil
+	return &typedCodec{codec, kind, s, fingerprintOf(kind, s)}, nil
+}
+
+// fingerprintOf leaves out the subjects and versions of the references, which belong to one registry.
+// Exported records contain the result, so it must stay the same in later releases.
+func fingerprintOf(kind sr.SchemaType, s Schema) string {
+	hash := sha256.New()
+	fmt.Fprintf(hash, "%v %d %s", kind, len(s.Text), s.Text)
+	for _, r := range s.AllReferences() {
+		fmt.Fprintf(hash, " %d %s %d %s", len(r.Name), r.Name, len(r.Text), r.Text)
+	}
+	return hex.EncodeToString(hash.Sum(nil)[:8])
 }
 
 func (t *Transcoder) newJSONSchemaCodec(s Schema) (JSONCodec, error) {

@@ -70,7 +70,7 @@ func (c jsonCodec) writer(s registry.Selector) (func([]byte) ([]byte, error), er
 		if len(bytes.TrimSpace(text[decoder.InputOffset():])) > 0 {
 			return nil, errors.New("the data is not valid JSON: text follows the value")
 		}
-		e := encoder{isAvroJSON: s.AvroJSON, budget: outputBytesMax(len(text))}
+		e := encoder{isAvroJSON: s.AvroJSON, rejectsBase64: s.RejectBase64, budget: outputBytesMax(len(text))}
 		payload, err := e.append(nil, c.root, v, 0 /* depth */)
 		if err == nil && c.root.Type == "bytes" {
 			payload = withoutLength(payload)

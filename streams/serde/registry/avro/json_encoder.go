@@ -21,7 +21,8 @@ import (
 // schema has its defaults. A node is a type of the schema. Its children are its fields, branches or
 // item type, and indexes finds an enum symbol or a union branch by name.
 type encoder struct {
-	isAvroJSON bool // bytes have one character each, also those of a logical type
+	isAvroJSON    bool // bytes have one character each, also those of a logical type
+	rejectsBase64 bool // see registry.Selector
 	// budget is the work that remains, roughly in bytes. Trying the branches of nested unions can take
 	// exponential time.
 	budget int
@@ -212,6 +213,9 @@ func (e *encoder) parseBytes(n *node, v any) ([]byte, error) {
 		return parseDecimalBytes(text, n.SchemaNode)
 	case hasCodePoints && n.logical == "duration":
 		return parseDurationBytes(text)
+	case hasCodePoints && e.rejectsBase64 && isPrintedBytes(n, text):
+		return nil, fmt.Errorf("%.40q looks like encoded bytes, but %w, one for each character",
+			text, ErrAmbiguousString)
 	case hasCodePoints:
 		return parseCodePoints(text)
 	case n.logical == "decimal":
@@ -227,6 +231,17 @@ func (e *encoder) parseBytes(n *node, v any) ([]byte, error) {
 		return nil, fmt.Errorf("expected bytes in base64: %w", err)
 	}
 	return b, nil
+}
+
+// isPrintedBytes reports whether the printer writes text for some value of n, other than the empty
+// one, which is the same in both forms.
+func isPrintedBytes(n *node, text string) bool {
+	if n.logical == "uuid" {
+		return len(text) == len("00000000-0000-0000-0000-000000000000")
+	}
+	b, err := base64.StdEncoding.DecodeString(text)
+	fits := n.Type == "bytes" || len(b) == n.Size
+	return err == nil && fits && len(b) > 0 && base64.StdEncoding.EncodeToString(b) == text
 }
 
 func parseCodePoints(text string) (b []byte, err error) {
@@ -340,7 +355,8 @@ func (e *encoder) appendUnion(dst []byte, n *node, v any, depth int) ([]byte, er
 	var firstErr error
 	for _, c := range e.choices(n, v) {
 		b, err := e.append(binary.AppendVarint(dst, int64(c.index)), n.children[c.index], c.value, depth+1)
-		if err == nil || e.budget < 0 {
+		// An ambiguous string fits its branch, so it must not end up in a later one.
+		if err == nil || e.budget < 0 || errors.Is(err, ErrAmbiguousString) {
 			return b, err
 		}
 		firstErr = cmp.Or(firstErr, err)

@@ -135,6 +135,7 @@ func parseDecimal(text string, s *avro.SchemaNode) ([]byte, error) {
 
 // ErrAmbiguousString is wrapped if data for [registry.Selector.AvroJSON] has the text of a decimal or a
 // duration where that encoding has one character for each byte. It would be stored as a different value.
+// With [registry.Selector.RejectBase64], the same holds for the text of other bytes.
 var ErrAmbiguousString = errors.New("in Avro's JSON encoding this string stands for bytes")
 
 func looksLikeNumber(text string) bool {

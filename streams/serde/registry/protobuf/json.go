@@ -22,7 +22,8 @@ import (
 )
 
 // NewJSONCodec returns the conversions of schema s for a [registry.Transcoder], in Protobuf's JSON
-// mapping. A confluent.type.Decimal is a JSON number.
+// mapping. A confluent.type.Decimal is a JSON number. An Any whose type is neither in the schema nor well
+// known has its bytes in "value", in base64.
 func NewJSONCodec(s registry.Schema) (registry.JSONCodec, error) {
 	file, err := compile(s)
 	if err != nil {
@@ -44,10 +45,9 @@ func NewFileJSONCodec(file protoreflect.FileDescriptor, opts ...registry.Option)
 	if err := registerWithImports(files, file); err != nil {
 		return registry.JSONCodec{}, fmt.Errorf("invalid Protobuf schema: %w", err)
 	}
-	c := jsonCodec{file: file, types: dynamicpb.NewTypes(files)}
+	c := jsonCodec{file: file, types: anyTypes{dynamicpb.NewTypes(files)}}
 	c.countsEntries = registry.MapEntriesOf(opts) == registry.MapEntriesCounted
-	// The widths estimate the size of a message's JSON before it is produced.
-	c.widths.byType = map[protoreflect.FullName]int{}
+	c.widths = widths{}
 	for linked := range files.RangeFiles {
 		c.widths.add(linked.Messages())
 	}
@@ -70,7 +70,7 @@ func registerWithImports(files *protoregistry.Files, file protoreflect.FileDescr
 
 type jsonCodec struct {
 	file          protoreflect.FileDescriptor
-	types         *dynamicpb.Types // for extensions and the content of an Any
+	types         anyTypes // for extensions and the content of an Any
 	widths        widths
 	hasDecimals   bool
 	countsEntries bool // message indexes count the entry types of maps
@@ -133,33 +133,14 @@ func (c jsonCodec) toJSON(payload []byte) (text []byte, message string, err erro
 	if err != nil {
 		return nil, "", err
 	}
-	if limit := jsonBytesMax(len(payload)); c.widths.estimate(m) > limit {
-		return nil, "", fmt.Errorf("the message may have more than %d bytes as JSON", limit)
+	if err := c.checkJSONSize(m, len(payload)); err != nil {
+		return nil, "", err
 	}
-	resolver := &limitedTypes{Types: c.types, remaining: anyBytesMax / (len(payload) + 1)}
-	text, err = protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true, Resolver: resolver}.Marshal(m)
+	text, err = protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true, Resolver: c.types}.Marshal(m)
 	if err == nil && c.hasDecimals {
 		text, err = replaceDecimals(text, descriptor, decimalToNumber)
 	}
 	return text, string(descriptor.FullName()), err
-}
-
-// anyBytesMax limits the size of a payload times the number of its Any messages. Each is parsed and
-// copied separately, so nested ones take quadratic memory and escape depthMax.
-const anyBytesMax = 64 << 20
-
-// limitedTypes resolves a limited number of Any messages.
-type limitedTypes struct {
-	*dynamicpb.Types
-	remaining int
-}
-
-func (t *limitedTypes) FindMessageByURL(url string) (protoreflect.MessageType, error) {
-	if t.remaining == 0 {
-		return nil, errors.New("the data has too many Any messages for its size")
-	}
-	t.remaining--
-	return t.Types.FindMessageByURL(url)
 }
 
 // selectedPath returns the path of the message that s names, by default the first, or nil.

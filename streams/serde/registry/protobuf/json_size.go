@@ -1,6 +1,12 @@
 package protobuf
 
-import "google.golang.org/protobuf/reflect/protoreflect"
+import (
+	"errors"
+	"fmt"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+)
 
 // jsonBytesMax limits the JSON of a payload. An empty message takes two bytes in the payload, but
 // its JSON names all its fields. The limit is 4 MiB plus 256 times the payload, but for large
@@ -8,12 +14,9 @@ import "google.golang.org/protobuf/reflect/protoreflect"
 func jsonBytesMax(payloadBytes int) int { return min(4<<20+256*payloadBytes, 64<<20+8*payloadBytes) }
 
 // widths holds, for each message type, the size of its JSON without the content of strings and messages.
-type widths struct {
-	byType  map[protoreflect.FullName]int
-	largest int
-}
+type widths map[protoreflect.FullName]int
 
-func (w *widths) add(messages protoreflect.MessageDescriptors) {
+func (w widths) add(messages protoreflect.MessageDescriptors) {
 	for i := range messages.Len() {
 		m := messages.Get(i)
 		width := 2 // the braces
@@ -24,46 +27,98 @@ func (w *widths) add(messages protoreflect.MessageDescriptors) {
 				width += len(field.Enum().Values().Get(0).Name())
 			}
 		}
-		w.byType[m.FullName()] = width
-		w.largest = max(w.largest, width)
+		w[m.FullName()] = width
 		w.add(m.Messages())
 	}
 }
 
-// estimate returns the approximate size of m as JSON, without its strings.
-func (w *widths) estimate(m protoreflect.Message) int {
-	size := w.byType[m.Descriptor().FullName()]
-	isAny := m.Descriptor().FullName() == "google.protobuf.Any"
-	m.Range(func(field protoreflect.FieldDescriptor, v protoreflect.Value) bool {
-		switch {
-		case isAny && field.Kind() == protoreflect.BytesKind && !field.IsList():
-			// The content is not parsed yet, so assume the widest message for every two bytes.
-			size += (1 + len(v.Bytes())/2) * w.largest
-		case field.IsMap():
-			v.Map().Range(func(_ protoreflect.MapKey, entry protoreflect.Value) bool {
-				size += w.estimateValue(field.MapValue(), entry)
-				return true
-			})
-		case field.IsList():
-			for i := range v.List().Len() {
-				size += w.estimateValue(field, v.List().Get(i))
-			}
-		default:
-			size += w.estimateValue(field, v)
-		}
-		return true
-	})
-	return size
+// anyCopiesBytesMax limits the copies that nested Any messages cause. The content of each is parsed
+// and copied separately, so they take quadratic memory.
+const anyCopiesBytesMax = 64 << 20
+
+// checkJSONSize fails if the JSON of m would be out of proportion to its payload.
+func (c jsonCodec) checkJSONSize(m protoreflect.Message, payloadBytes int) error {
+	e := sizeEstimate{
+		widths:      c.widths,
+		types:       c.types,
+		bytesMax:    jsonBytesMax(payloadBytes),
+		anyBytesMax: payloadBytes + anyCopiesBytesMax,
+	}
+	e.addMessage(m, 1 /* depth */)
+	return e.err
 }
 
-func (w *widths) estimateValue(field protoreflect.FieldDescriptor, v protoreflect.Value) int {
+// sizeEstimate adds up the approximate size of a message as JSON, without its strings.
+type sizeEstimate struct {
+	widths widths
+	types  anyTypes
+
+	bytes, bytesMax       int
+	anyBytes, anyBytesMax int // the content of all Any messages
+	err                   error
+}
+
+func (e *sizeEstimate) add(bytes int) {
+	e.bytes += bytes
+	if e.err == nil && e.bytes > e.bytesMax {
+		e.err = fmt.Errorf("the message has more than %d bytes as JSON", e.bytesMax)
+	}
+}
+
+func (e *sizeEstimate) addMessage(m protoreflect.Message, depth int) {
+	e.add(e.widths[m.Descriptor().FullName()])
+	if e.err == nil && m.Descriptor().FullName() == "google.protobuf.Any" {
+		e.addAnyContent(m, depth)
+	}
+	m.Range(func(field protoreflect.FieldDescriptor, v protoreflect.Value) bool {
+		switch {
+		case field.IsMap():
+			v.Map().Range(func(_ protoreflect.MapKey, entry protoreflect.Value) bool {
+				e.addValue(field.MapValue(), entry, depth)
+				return e.err == nil
+			})
+		case field.IsList():
+			for i := 0; i < v.List().Len() && e.err == nil; i++ {
+				e.addValue(field, v.List().Get(i), depth)
+			}
+		default:
+			e.addValue(field, v, depth)
+		}
+		return e.err == nil
+	})
+}
+
+func (e *sizeEstimate) addValue(field protoreflect.FieldDescriptor, v protoreflect.Value, depth int) {
 	if field.Message() != nil {
-		return w.estimate(v.Message())
+		e.addMessage(v.Message(), depth+1)
 	}
 	if field.Enum() != nil {
 		if named := field.Enum().Values().ByNumber(v.Enum()); named != nil {
-			return len(named.Name())
+			e.add(len(named.Name()))
 		}
 	}
-	return 0
+}
+
+// addAnyContent parses the content of an Any, as the JSON mapping will.
+func (e *sizeEstimate) addAnyContent(m protoreflect.Message, depth int) {
+	urlField, valueField := m.Descriptor().Fields().ByNumber(1), m.Descriptor().Fields().ByNumber(2)
+	// A schema may declare its own message of that name.
+	if urlField == nil || valueField == nil || valueField.Kind() != protoreflect.BytesKind || valueField.IsList() {
+		e.err = errors.New("the schema's google.protobuf.Any is not the standard one")
+		return
+	}
+	value := m.Get(valueField).Bytes()
+	e.anyBytes += len(value)
+	if e.anyBytes > e.anyBytesMax || depth >= depthMax {
+		e.err = errors.New("the Any messages of the data are nested too deeply")
+		return
+	}
+	contentType, _ := e.types.FindMessageByURL(m.Get(urlField).String()) // it cannot fail
+	content := contentType.New()
+	options := proto.UnmarshalOptions{AllowPartial: true, Resolver: e.types, RecursionLimit: depthMax - depth}
+	if err := options.Unmarshal(value, content.Interface()); err != nil {
+		e.err = fmt.Errorf("read an Any with a %s: %w", content.Descriptor().FullName(), err)
+		return
+	}
+	e.addMessage(content, depth+1)
 }
