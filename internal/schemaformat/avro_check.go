@@ -4,7 +4,7 @@ import "slices"
 
 // An avroChecker applies the section "Schema Resolution" of the Avro specification, and gives the
 // verdicts of Apache Avro's SchemaCompatibility. Like that, it ignores namespaces, except in
-// aliases. It also ignores logical types, so a changed decimal scale or time unit passes.
+// aliases. Unlike that, it rejects a logical type that gives the same bytes another meaning.
 type avroChecker struct {
 	*checker // limits the work, and has the names of the two schemas for error texts
 }
@@ -30,6 +30,9 @@ func (c avroChecker) compare(reader, writer *avroType, at *path) []problem {
 	}
 	if !c.matches(reader, writer) {
 		return c.mismatch(reader, writer, at)
+	}
+	if problems := c.compareMeanings(reader, writer, at); problems != nil {
+		return problems
 	}
 	switch reader.kind {
 	case avroArray:
@@ -89,6 +92,13 @@ func (c avroChecker) compareUnions(reader, writer *avroType, at *path) (problems
 		}
 		return problems
 	}
+	// A reader takes the branch of the same primitive type, even if a promotion would fit better.
+	isSamePrimitive := func(branch *avroType) bool { return branch.kind == writer.kind }
+	if isAvroPrimitive(writer.kind) && c.spend(len(reader.children)) {
+		if i := slices.IndexFunc(reader.children, isSamePrimitive); i >= 0 {
+			return c.compare(reader.children[i], writer, at)
+		}
+	}
 	for _, branch := range reader.children {
 		if !c.spend(1) {
 			return nil
@@ -97,8 +107,8 @@ func (c avroChecker) compareUnions(reader, writer *avroType, at *path) (problems
 			continue
 		}
 		problems = c.compare(branch, writer, at)
-		if len(problems) == 0 {
-			return nil
+		if len(problems) == 0 || isAvroPrimitive(writer.kind) { // the first promotion is taken
+			return problems
 		}
 	}
 	if len(problems) > 0 {

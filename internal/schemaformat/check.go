@@ -36,6 +36,8 @@ type Incompatibility struct {
 	Path string
 	// Message says what would break, in terms of "the old schema" and "the new schema".
 	Message string
+
+	isMisreading bool // the reader would accept the data, but give it another meaning
 }
 
 func (i Incompatibility) String() string {
@@ -74,9 +76,28 @@ func Check(previous, next *Schema, direction Direction, policy Policy) ([]Incomp
 	}
 	var found []Incompatibility
 	for _, p := range problems {
-		found = append(found, Incompatibility{Path: p.at.String(), Message: p.message})
+		found = append(found, Incompatibility{Path: p.at.String(), Message: p.message, isMisreading: p.isMisreading})
 	}
 	return found, nil
+}
+
+// CheckEarlier is Check for any version of a subject, up to the latest. It leaves out the misreadings
+// that the latest version has too, as after an import, because no schema could otherwise follow both
+// at a transitive level. It calls latest only if it finds a misreading.
+func CheckEarlier(
+	earlier, next *Schema, latest func() (*Schema, error), direction Direction, policy Policy,
+) ([]Incompatibility, error) {
+	found, err := Check(earlier, next, direction, policy)
+	if !slices.ContainsFunc(found, func(i Incompatibility) bool { return i.isMisreading }) {
+		return found, err
+	}
+	registered, err := latest()
+	if err != nil {
+		return nil, err
+	}
+	known, err := Check(earlier, registered, direction, policy)
+	isKnown := func(i Incompatibility) bool { return i.isMisreading && slices.Contains(known, i) }
+	return slices.DeleteFunc(found, isKnown), err
 }
 
 const (
@@ -106,8 +127,9 @@ type checker struct {
 type typePair struct{ reader, writer any }
 
 type problem struct {
-	at      *path
-	message string
+	at           *path
+	message      string
+	isMisreading bool
 }
 
 // spend takes steps from the budget, and reports whether the comparison may go on.
@@ -152,7 +174,16 @@ func (c *checker) problemf(at *path, format string, args ...any) []problem {
 	if !c.spend(stepsPerProblem) {
 		return nil
 	}
-	return []problem{{at, fmt.Sprintf(format, args...)}}
+	return []problem{{at: at, message: fmt.Sprintf(format, args...)}}
+}
+
+// misreadingf is problemf for data that the reader would accept with another meaning.
+func (c *checker) misreadingf(at *path, format string, args ...any) []problem {
+	problems := c.problemf(at, format, args...)
+	for i := range problems {
+		problems[i].isMisreading = true
+	}
+	return problems
 }
 
 // merge adds to problems, which the caller owns, those of more that are new and that fit.

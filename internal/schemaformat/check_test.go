@@ -74,7 +74,12 @@ func recordedPairs(t testing.TB) (pairs []pair) {
 
 func TestRecordedVerdicts(t *testing.T) {
 	t.Parallel()
+	// Confluent accepts these, although a reader would misread.
+	isRefused := map[string]bool{"renumber field": true, "decimal scale": true, "date to time-millis": true}
 	for _, p := range recordedPairs(t) {
+		if isRefused[p.Name] {
+			p.Verdict = "-"
+		}
 		p.check(t)
 	}
 }

@@ -9,9 +9,9 @@ import (
 // pairs messages and oneofs by name, and fields by number. Records name their message, so the
 // reader must have each message of the writer.
 //
-// It accepts these changes although they can lose or misread values: renumbering a field, changing
-// its type while it moves into or out of a oneof, making a field without a label repeated, and
-// changing the label of a string, bytes or message field, even to required.
+// It accepts these changes although they can lose or misread values: using a reserved number again,
+// changing a field's type while it moves into or out of a oneof, making a field without a label
+// repeated, and changing the label of a string, bytes or message field, even to required.
 //
 // Each call of spend takes steps from a budget. Once that is spent, the whole check fails as too
 // complex.
@@ -65,6 +65,7 @@ func (c protoChecker) compareMessages(reader, writer protoSymbol, at *path) []pr
 		c.spend(len(reader.message.GetField()) + len(writer.message.GetField()))
 		readerFields, writerFields := fieldsOf(reader), fieldsOf(writer)
 		problems := c.compareFields(readerFields, writerFields, at)
+		problems = c.merge(problems, c.compareFieldNumbers(reader.message, writer.message, at))
 		return c.merge(problems, c.compareOneofs(readerFields, writerFields, at))
 	})
 }
@@ -147,6 +148,9 @@ func (c protoChecker) compareField(reader, writer protoField, at *path) []proble
 	if readerType.encoding != writerType.encoding && !isMoved(readerType, writerType) {
 		return c.problemf(at, "%s expects %s in field %d and cannot read %s, which %s writes",
 			c.reader, readerType.name, reader.GetNumber(), writerType.name, c.writer)
+	}
+	if problems := c.compareEnumNumbers(readerType.symbol.enum, writerType.symbol.enum, at); problems != nil {
+		return problems
 	}
 	// compareDeclared reaches the messages of the file itself, unless they come from another package.
 	isDeclared := readerType.symbol.file == c.readerSchema.root && readerType.name == writerType.name

@@ -47,6 +47,7 @@ type protoSymbol struct {
 	kind    symbolKind
 	file    *protoFile
 	message *messageProto // nil for the other kinds
+	enum    *enumProto    // likewise
 }
 
 // A protoLoader parses the files that a schema imports, and resolves the names in them. It does not
@@ -202,7 +203,7 @@ func (l *protoLoader) define(scope string, messages []*messageProto, enums []*en
 		l.define(fullName, m.GetNestedType(), m.GetEnumType(), m.GetExtension())
 	}
 	for _, enum := range enums {
-		add(enum.GetName(), protoSymbol{kind: enumSymbol})
+		add(enum.GetName(), protoSymbol{kind: enumSymbol, enum: enum})
 	}
 	for _, extension := range extensions {
 		add(extension.GetName(), protoSymbol{kind: extensionSymbol})

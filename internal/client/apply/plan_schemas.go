@@ -307,19 +307,23 @@ func (sp *subjectPlanner) checkLocally(
 	if !isTransitive && len(numbers) > 0 {
 		numbers = []int32{slices.Max(numbers)}
 	}
+	parse := func(number int32) (*schemaformat.Schema, error) {
+		source, err := resolve(schemaformat.Reference{Subject: name, Version: number})
+		if err != nil {
+			return nil, err
+		}
+		// ParseStored tolerates the mistakes of a schema that a registry has already accepted.
+		return schemaformat.ParseStored(source, resolve)
+	}
+	parseLatest := func() (*schemaformat.Schema, error) { return parse(slices.Max(numbers)) }
+	policy := schemaformat.Policy(settings.Policy) // strict or lenient; it matters only for JSON Schema
 	for _, direction := range directions {
 		for _, number := range numbers {
-			source, err := resolve(schemaformat.Reference{Subject: name, Version: number})
+			previous, err := parse(number)
 			if err != nil {
 				return err
 			}
-			// ParseStored tolerates the mistakes of a schema that a registry has already accepted.
-			previous, err := schemaformat.ParseStored(source, resolve)
-			if err != nil {
-				return err
-			}
-			// The policy, strict or lenient, matters only for JSON Schema.
-			problems, err := schemaformat.Check(previous, next, direction, schemaformat.Policy(settings.Policy))
+			problems, err := schemaformat.CheckEarlier(previous, next, parseLatest, direction, policy)
 			if err != nil {
 				return err
 			}

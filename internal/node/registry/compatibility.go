@@ -72,7 +72,7 @@ func (c *call) check(cand *candidate, versions []*staterecord.RegistryVersion) (
 	}
 	for _, v := range versions {
 		err := c.inTurn(func() (err error) {
-			problems, err = c.compare(cand, v, directions)
+			problems, err = c.compare(cand, v, versions[0], directions)
 			return err
 		})
 		if err != nil || len(problems) > 0 {
@@ -83,8 +83,9 @@ func (c *call) check(cand *candidate, versions []*staterecord.RegistryVersion) (
 }
 
 // compare parses the candidate anew, so that a request that waits for its next turn holds only text.
+// latest is the first version that the candidate is compared with.
 func (c *call) compare(
-	cand *candidate, v *staterecord.RegistryVersion, directions []schemaformat.Direction,
+	cand *candidate, v, latest *staterecord.RegistryVersion, directions []schemaformat.Direction,
 ) (problems []string, err error) {
 	previous, err := c.parseVersion(v)
 	if err != nil {
@@ -94,8 +95,10 @@ func (c *call) compare(
 	if err != nil {
 		return nil, invalidSchema(err)
 	}
+	parseLatest := func() (*schemaformat.Schema, error) { return c.parseVersion(latest) }
+	policy := schemaformat.Policy(cand.config.Policy)
 	for _, direction := range directions {
-		found, err := schemaformat.Check(previous, next, direction, schemaformat.Policy(cand.config.Policy))
+		found, err := schemaformat.CheckEarlier(previous, next, parseLatest, direction, policy)
 		if err != nil {
 			return nil, invalidSchema(err)
 		}

@@ -103,6 +103,25 @@ func TestCompatibilityLevels(t *testing.T) {
 	n.register("a", withSchema("{}", `"schemaType":"JSON"`), 4, 4)
 }
 
+func TestAnotherDecimalScaleIsRefused(t *testing.T) {
+	order := func(scale int, doc string) string {
+		return withSchema(fmt.Sprintf(`{"type":"record","name":"Order","doc":%q,"fields":[{"name":"total",
+			"type":{"type":"bytes","logicalType":"decimal","precision":12,"scale":%d}}]}`, doc, scale))
+	}
+	n := newNode(t)
+	n.register("a", order(2, ""), 1, 1)
+	if message := n.fails("POST /subjects/a/versions", order(4, ""), registry.Incompatible); !strings.Contains(message, "Order.total") {
+		t.Errorf("the message does not name the field: %s", message)
+	}
+	n.ok("PUT /config/a", `{"compatibility":"NONE"}`)
+	n.register("a", order(4, ""), 2, 2)
+	// The versions that are registered stay usable, and the subject can evolve.
+	n.ok("PUT /config/a", `{"compatibility":"FULL_TRANSITIVE"}`)
+	n.register("a", order(2, ""), 1, 1)
+	n.register("a", order(4, "later"), 3, 3)
+	n.fails("POST /subjects/a/versions", order(2, "later"), registry.Incompatible)
+}
+
 func TestConfig(t *testing.T) {
 	n := newNode(t)
 	n.get("/config", `{"compatibilityLevel":"BACKWARD"}`)

@@ -4,6 +4,7 @@ package avro
 import (
 	"cmp"
 	"flag"
+	"slices"
 	"strings"
 	"testing"
 
@@ -80,6 +81,10 @@ func judge(t *testing.T, texts ...string) string {
 		if err != nil {
 			t.Fatal(err)
 		}
+		// Java ignores logical types.
+		found = slices.DeleteFunc(found, func(i schemaformat.Incompatibility) bool {
+			return strings.Contains(i.Message, "would read as")
+		})
 		if len(found) == 0 {
 			verdict += letter
 		}

@@ -1,0 +1,86 @@
+package schemaformat
+
+import (
+	"fmt"
+	"testing"
+)
+
+func decimal(precision, scale int) string {
+	return fmt.Sprintf(`{"type":"bytes","logicalType":"decimal","precision":%d,"scale":%d}`, precision, scale)
+}
+
+func TestAvroMisreadings(t *testing.T) {
+	t.Parallel()
+	logical := func(base, name string) string { return `{"type":"` + base + `","logicalType":"` + name + `"}` }
+	millis, micros := logical("long", "timestamp-millis"), logical("long", "timestamp-micros")
+	fixed := func(scale int) string {
+		return fmt.Sprintf(`{"type":"fixed","name":"D","size":8,"logicalType":"decimal","precision":9,"scale":%d}`, scale)
+	}
+	for _, row := range [][3]string{
+		{decimal(12, 2), decimal(12, 4), "-"},
+		{decimal(12, 2), decimal(14, 2), "BF"},
+		{decimal(12, 0), `{"type":"bytes","logicalType":"decimal","precision":12}`, "BF"},
+		{fixed(2), fixed(3), "-"},
+		{`"string"`, decimal(12, 2), "-"},
+		{`"bytes"`, decimal(12, 2), "BF"},
+		{`"string"`, logical("string", "uuid"), "BF"},
+		{millis, micros, "-"},
+		{millis, `"long"`, "BF"},
+		{millis, logical("long", "local-timestamp-millis"), "BF"},
+		{micros, logical("long", "time-micros"), "-"},
+		{logical("int", "time-millis"), logical("long", "time-micros"), "-"},
+		{logical("int", "date"), millis, "-"},
+		{`{"type":"array","items":["null",` + millis + `]}`, `{"type":"array","items":["null",` + micros + `]}`, "-"},
+		{millis, `["double",` + micros + `]`, "-"},
+		{logical("int", "date"), `[` + micros + `,"double"]`, "-"},
+		{logical("int", "date"), `[` + micros + `,` + logical("int", "date") + `]`, "B"},
+	} {
+		pair{Type: Avro, Old: row[0], New: row[1], Verdict: row[2]}.check(t)
+	}
+}
+
+func TestProtobufMisreadings(t *testing.T) {
+	t.Parallel()
+	const old = `int32 net = 1; int32 tax = 2; E e = 3; enum E { NEW = 0; PAID = 1; }`
+	for fields, verdict := range map[string]string{
+		`int32 net = 2; int32 tax = 1;`:                    "-",
+		`int32 net = 1; int32 fee = 2; int32 tax = 4;`:     "-",
+		`int32 net = 1; int32 tax = 4;`:                    "-",
+		`reserved 1; int32 net = 2;`:                       "-",
+		`reserved 2; int32 net = 1; string tax = 4;`:       "BF",
+		`int32 tax = 2; int32 amount = 1;`:                 "BF",
+		`E e = 3; enum E { NEW = 0; SENT = 1; PAID = 2; }`: "F",
+		`E e = 3; enum E { PAID = 0; NEW = 1; }`:           "-",
+		`E e = 3; enum E { NEW = 0; DONE = 1; SENT = 2; }`: "BF",
+	} {
+		message := func(fields string) string { return `syntax = "proto3"; message M { ` + fields + ` }` }
+		pair{Type: Protobuf, Old: message(old), New: message(fields), Verdict: verdict}.check(t)
+	}
+}
+
+func TestRegisteredMisreadingsDoNotBlockASubject(t *testing.T) {
+	t.Parallel()
+	parse := func(fields ...string) *Schema {
+		s, err := Parse(Source{Type: Avro, Text: record("R", fields...)}, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return s
+	}
+	scale2, scale4 := parse(field("a", decimal(9, 2))), parse(field("a", decimal(9, 4)))
+	number := parse(field("a", `"int"`))
+	for i, c := range []struct {
+		latest, next *Schema
+		want         int
+	}{
+		{latest: scale4, next: scale4, want: 0},
+		{latest: scale2, next: scale4, want: 1},
+		{latest: parse(), next: scale4, want: 1},
+		{latest: number, next: number, want: 1},
+	} {
+		found, err := CheckEarlier(scale2, c.next, func() (*Schema, error) { return c.latest, nil }, Backward, Strict)
+		if err != nil || len(found) != c.want {
+			t.Errorf("case %d: got %v, %v, want %d problems", i, found, err, c.want)
+		}
+	}
+}
