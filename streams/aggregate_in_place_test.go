@@ -45,13 +45,13 @@ func TestHalfAppliedUpdateIsNotCommitted(t *testing.T) {
 			return Aggregate(g, newTally, addOrPanic).ToStream()
 		},
 		"tumbling": func(g GroupedStream[string, string]) Stream[string, tally] {
-			return byKey(AggregateWindows(g, Tumbling(time.Hour), newTally, addOrPanic))
+			return byKey(AggregateWindows(g, Tumbling(time.Hour, Grace(0)), newTally, addOrPanic))
 		},
 		"sliding": func(g GroupedStream[string, string]) Stream[string, tally] {
-			return byKey(AggregateWindows(g, Sliding(time.Hour), newTally, addOrPanic))
+			return byKey(AggregateWindows(g, Sliding(time.Hour, Grace(0)), newTally, addOrPanic))
 		},
 		"sessions": func(g GroupedStream[string, string]) Stream[string, tally] {
-			return byKey(AggregateSessions(g, Session(time.Hour), newTally, addOrPanic, moveTally))
+			return byKey(AggregateSessions(g, Session(time.Hour, Grace(0)), newTally, addOrPanic, moveTally))
 		},
 	} {
 		b := NewBuilder().UseJSON()

@@ -28,7 +28,7 @@ func TestEmitEach(t *testing.T) {
 		g := stringSource(b, "in").GroupByKey()
 		join := func(a, b string) string { return a + b }
 		g.Reduce(join, emit).ToStream().To("out")
-		ReduceWindows(g, Tumbling(millis(10)), join, emit).ToStream().To("windows")
+		ReduceWindows(g, Tumbling(millis(10), Grace(0)), join, emit).ToStream().To("windows")
 		s := newTestApp(t, b, 1, "in", "out", "windows")
 		for _, input := range []string{"a=x@1", "b=x@1", "a=y@2", "a=z@3"} {
 			s.send("in", 0, parseRecord(input))
@@ -127,9 +127,9 @@ func TestNewAggregatesCountTowardsTheCache(t *testing.T) {
 	merge := func(_ string, a, _ sketch) sketch { return a }
 	for name, aggregate := range map[string]func(grouped){
 		"plain":    func(g grouped) { Aggregate(g, start, add) },
-		"tumbling": func(g grouped) { AggregateWindows(g, Tumbling(millis(10)), start, add) },
-		"sliding":  func(g grouped) { AggregateWindows(g, Sliding(millis(10)), start, add) },
-		"sessions": func(g grouped) { AggregateSessions(g, Session(millis(10)), start, add, merge) },
+		"tumbling": func(g grouped) { AggregateWindows(g, Tumbling(millis(10), Grace(0)), start, add) },
+		"sliding":  func(g grouped) { AggregateWindows(g, Sliding(millis(10), Grace(0)), start, add) },
+		"sessions": func(g grouped) { AggregateSessions(g, Session(millis(10), Grace(0)), start, add, merge) },
 	} {
 		b := NewBuilder().UseJSON()
 		aggregate(stringSource(b, "in").GroupByKey())

@@ -26,7 +26,8 @@ func TestAllocations(t *testing.T) {
 	twice.GroupByKey().Count(Materialized("counts")).ToStream().To("counts")
 	GroupBy(twice, func(_, n int64) int64 { return n % 10 }).Reduce(func(a, b int64) int64 { return a + b },
 		Materialized("sums"))
-	CountWindows(twice.GroupByKey(), Hopping(10*time.Millisecond, 5*time.Millisecond), Materialized("windows"))
+	CountWindows(twice.GroupByKey(), Hopping(10*time.Millisecond, 5*time.Millisecond, Grace(0)),
+		Materialized("windows"))
 	JoinTable(twice, Source(b, "empty", serde.Int64, serde.Int64).ToTable(), func(n, _ int64) int64 { return n })
 	s := newTestApp(t, b, 1, "numbers", "counts", "empty")
 	const records = 100_000
@@ -88,7 +89,7 @@ func TestClosedWindowAllocations(t *testing.T) {
 	b := NewBuilder()
 	p := &closedWindowProbe{
 		table: CountWindows(Source(b, "in", serde.Int64, serde.Int64).GroupByKey(),
-			Tumbling(10*time.Millisecond), Retention(time.Hour)),
+			Tumbling(10*time.Millisecond, Grace(0)), Retention(time.Hour)),
 		allocations: -1,
 	}
 	Process(Source(b, "ask", serde.Int64, serde.Int64),

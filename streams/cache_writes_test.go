@@ -29,8 +29,10 @@ func TestExpiredRowsAreSavedOnlyIfTheyAreStored(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
 	grouped := stringSource(b, "in").GroupByKey()
-	ReduceWindows(grouped, Tumbling(millis(10)), joinWithBar, Materialized("windows")).ToStream().To("windows")
-	ReduceSessions(grouped, Session(millis(10)), joinWithBar, Materialized("sessions")).ToStream().To("sessions")
+	ReduceWindows(grouped, Tumbling(millis(10), Grace(0)), joinWithBar,
+		Materialized("windows")).ToStream().To("windows")
+	ReduceSessions(grouped, Session(millis(10), Grace(0)), joinWithBar,
+		Materialized("sessions")).ToStream().To("sessions")
 	s := newTestApp(t, b, 1, "in", "windows", "sessions")
 	s.sendAll("in", "stored=a@1")
 	s.processAll()

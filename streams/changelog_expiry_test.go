@@ -20,7 +20,7 @@ func TestExpiredChangelog(t *testing.T) {
 	CountWindows(stringSource(b, "in").GroupByKey(), Tumbling(time.Hour, Grace(2*time.Hour)),
 		Materialized("views")).ToStream().To("out")
 	s := newTestApp(t, b, 1, "in", "out")
-	keys := TimeWindowedSerde(serde.String, Tumbling(time.Hour))
+	keys := TimeWindowedSerde(serde.String, Tumbling(time.Hour, Grace(0)))
 	counts := make(map[string]int64)
 	for minute := 0; minute < 100*60; minute += 20 {
 		at := time.Duration(minute) * time.Minute

@@ -77,10 +77,10 @@ func TestCogroupInWindows(t *testing.T) {
 	t.Parallel()
 	b := streams.NewBuilder()
 	all := activityCogroup(b)
-	all.AggregateWindows(streams.Tumbling(10*time.Millisecond), emptyString,
+	all.AggregateWindows(streams.Tumbling(10*time.Millisecond, streams.Grace(0)), emptyString,
 		streams.EmitFinal(), streams.Named("windows")).ToStream().To("windows")
 	merge := func(_, a, b string) string { return a + b }
-	all.AggregateSessions(streams.Session(5*time.Millisecond), emptyString, merge,
+	all.AggregateSessions(streams.Session(5*time.Millisecond, streams.Grace(0)), emptyString, merge,
 		streams.EmitFinal(), streams.Named("sessions")).ToStream().To("sessions")
 	d := streamtest.New(t, mustBuild(t, b))
 	clicks := streamtest.Input(d, "clicks", serde.String, serde.String)
@@ -96,7 +96,7 @@ func TestCogroupInWindows(t *testing.T) {
 	d.Advance(0)
 	clicks.SendAt(at(60), "user1", "end")
 	windows := streamtest.Output(d, "windows",
-		streams.TimeWindowedSerde(serde.String, streams.Tumbling(10*time.Millisecond)), serde.String)
+		streams.TimeWindowedSerde(serde.String, streams.Tumbling(10*time.Millisecond, streams.Grace(0))), serde.String)
 	sessions := streamtest.Output(d, "sessions", streams.SessionWindowedSerde(serde.String), serde.String)
 	for _, c := range []struct {
 		out  *streamtest.OutputTopic[streams.Windowed[string], string]

@@ -80,7 +80,8 @@ func TestKnownIDsCloseWindows(t *testing.T) {
 
 func TestCountDistinctMistakes(t *testing.T) {
 	checkBuildError(t, "use Hopping", func(b *streams.Builder) {
-		streams.CountDistinctWindows(textSource(b, "in").GroupByKey(), streams.Sliding(day), wholeValue)
+		streams.CountDistinctWindows(textSource(b, "in").GroupByKey(), streams.Sliding(day, streams.Grace(0)),
+			wholeValue)
 	})
 	checkBuildError(t, "unexported field device", func(b *streams.Builder) {
 		type id struct{ User, device string }

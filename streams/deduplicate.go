@@ -8,7 +8,7 @@ import (
 
 // DeduplicateByKey drops a record if it has forwarded one with the same key whose timestamp is at
 // most within earlier or later (KIP-655). A dropped record does not extend that interval. Records
-// with a null key or value are forwarded.
+// with a null key or value are forwarded. The option Grace is required.
 //
 // A forwarded record is remembered until stream time has passed its timestamp + within + the Grace
 // period. A record that is older than that on arrival may duplicate one that has been forgotten. It

@@ -148,7 +148,7 @@ func TestDeposedRepartitionLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := NewBuilder()
 		rekeyed := SelectKey(stringSource(b, "in"), func(_, _ string) string { return "a" }).Repartition(Named("all"))
-		counts := CountWindows(rekeyed.GroupByKey(), Tumbling(time.Hour), EmitEach()).ToStream()
+		counts := CountWindows(rekeyed.GroupByKey(), Tumbling(time.Hour, Grace(0)), EmitEach()).ToStream()
 		Map(counts, func(w Windowed[string], n int64) (string, string) {
 			return w.Key, strings.Repeat("x", int(n))
 		}).To("out")

@@ -51,17 +51,17 @@ func buildEveryKindOfState() *Builder {
 	in := stringSource(b, "in")
 	grouped := GroupBy(in, value)
 	grouped.Count(Materialized("counts")).Suppress(time.Hour)
-	CountWindows(grouped, Tumbling(time.Hour), Materialized("windows"))
-	CountWindows(grouped, Sliding(time.Hour), Materialized("sliding"))
-	CountSessions(grouped, Session(time.Hour), Materialized("sessions"))
+	CountWindows(grouped, Tumbling(time.Hour, Grace(0)), Materialized("windows"))
+	CountWindows(grouped, Sliding(time.Hour, Grace(0)), Materialized("sliding"))
+	CountSessions(grouped, Session(time.Hour, Grace(0)), Materialized("sessions"))
 	CountDistinct(grouped, value, Materialized("distinct"))
-	CountDistinctWindows(grouped, Tumbling(time.Hour), value, Materialized("distinct-windows"))
-	Deduplicate(in, value, time.Hour)
+	CountDistinctWindows(grouped, Tumbling(time.Hour, Grace(0)), value, Materialized("distinct-windows"))
+	Deduplicate(in, value, time.Hour, Grace(0))
 
 	left := TableSource(b, "left", serde.String, serde.String)
 	right := TableSource(b, "right", serde.String, serde.String)
 	JoinForeignKey(left, right, func(_, v string) (string, bool) { return v, true }, value, Materialized("joined"))
 	TopN(left, 2, func(_, v string) (string, int) { return "all", int(v[0]) }, Materialized("top"))
-	LeftJoin(in, right.ToStream(), Within(time.Hour), func(v string, _ Opt[string]) string { return v })
+	LeftJoin(in, right.ToStream(), Within(time.Hour, Grace(0)), func(v string, _ Opt[string]) string { return v })
 	return b
 }

@@ -31,10 +31,13 @@ func TestTimestampsNearTheLimit(t *testing.T) {
 	for name, build := range map[string]func(input){
 		"tumbling": count(streams.Tumbling(forever, streams.Grace(forever))),
 		"sliding":  count(streams.Sliding(forever, streams.Grace(forever))),
-		"session":  func(in input) { toOutput(streams.CountSessions(in.GroupByKey(), streams.Session(forever))) },
+		"session": func(in input) {
+			toOutput(streams.CountSessions(in.GroupByKey(), streams.Session(forever, streams.Grace(0))))
+		},
 		"suppress": func(in input) { in.ToTable().Suppress(0).ToStream().To("out") },
 		"join": func(in input) {
-			streams.Join(in, in.Filter(func(_, _ string) bool { return true }), streams.Within(forever),
+			streams.Join(in, in.Filter(func(_, _ string) bool { return true }),
+				streams.Within(forever, streams.Grace(0)),
 				func(l, _ string) string { return l }).To("out")
 		},
 	} {

@@ -143,7 +143,8 @@ func ExampleHopping() {
 	b := streams.NewBuilder()
 	sales := streams.Source(b, "sales", serde.String, serde.Int64).GroupByKey()
 	sum := func(a, b int64) int64 { return a + b }
-	byWindow(streams.ReduceWindows(sales, streams.Hopping(time.Hour, 30*time.Minute), sum)).To("totals")
+	byWindow(streams.ReduceWindows(sales, streams.Hopping(time.Hour, 30*time.Minute, streams.Grace(0)),
+		sum)).To("totals")
 
 	d := drive(b, streamtest.Partitions(1))
 	in := streamtest.Input(d, "sales", serde.String, serde.Int64)
@@ -160,7 +161,7 @@ func ExampleHopping() {
 func ExampleSliding() {
 	b := streams.NewBuilder()
 	failures := streams.Source(b, "failed-logins", serde.String, serde.String).GroupByKey()
-	counts := byWindow(streams.CountWindows(failures, streams.Sliding(10*time.Minute)))
+	counts := byWindow(streams.CountWindows(failures, streams.Sliding(10*time.Minute, streams.Grace(0))))
 	counts.Filter(func(_ string, n int64) bool { return n >= 3 }).To("alerts")
 
 	d := drive(b)
@@ -176,7 +177,7 @@ func ExampleSession() {
 	b := streams.NewBuilder()
 	clicks := streams.Source(b, "clicks", serde.String, serde.String).GroupByKey()
 	join := func(a, b string) string { return strings.Join([]string{a, b}, " > ") }
-	visits := streams.ReduceSessions(clicks, streams.Session(30*time.Minute), join)
+	visits := streams.ReduceSessions(clicks, streams.Session(30*time.Minute, streams.Grace(0)), join)
 	byWindow(streams.SuppressUntilWindowCloses(visits)).To("visits")
 
 	d := drive(b)
@@ -192,7 +193,8 @@ func ExampleSession() {
 func ExampleConfig_advanceWhenIdle() {
 	b := streams.NewBuilder()
 	views := streams.Source(b, "views", serde.String, serde.String).GroupByKey()
-	byWindow(streams.CountWindows(views, streams.Tumbling(10*time.Minute), streams.EmitFinal())).To("counts")
+	byWindow(streams.CountWindows(views, streams.Tumbling(10*time.Minute, streams.Grace(0)),
+		streams.EmitFinal())).To("counts")
 
 	d := drive(b, streamtest.AdvanceWhenIdle())
 	streamtest.Input(d, "views", serde.String, serde.String).Send("/home", "ada")

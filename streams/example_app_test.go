@@ -76,7 +76,7 @@ func ExampleApp_RunToEnd() {
 
 	b := streams.NewBuilder()
 	views := streams.Source(b, "views", serde.String, serde.String).GroupByKey()
-	byWindow(streams.CountWindows(views, streams.Tumbling(time.Hour), streams.EmitFinal())).
+	byWindow(streams.CountWindows(views, streams.Tumbling(time.Hour, streams.Grace(0)), streams.EmitFinal())).
 		ForEach(func(window string, n int64) { fmt.Println(window, n) })
 	topology, err := b.Build()
 	if err != nil {

@@ -14,7 +14,7 @@ func ExampleJoin() {
 	ads := streams.Source(b, "ads", serde.String, serde.String)
 	orders := streams.Source(b, "orders", serde.String, serde.String)
 	// An order counts if it follows the ad within an hour.
-	streams.Join(ads, orders, streams.Between(0, time.Hour),
+	streams.Join(ads, orders, streams.Between(0, time.Hour, streams.Grace(0)),
 		func(ad, item string) string { return ad + " sold a " + item }).To("conversions")
 
 	d := drive(b)
@@ -31,12 +31,13 @@ func ExampleLeftJoin() {
 	b := streams.NewBuilder()
 	orders := streams.Source(b, "orders", serde.String, serde.String)
 	payments := streams.Source(b, "payments", serde.String, serde.Int64)
-	streams.LeftJoin(orders, payments, streams.Within(time.Hour), func(item string, payment streams.Opt[int64]) string {
-		if cents, ok := payment.Get(); ok {
-			return fmt.Sprint(item, " paid ", cents)
-		}
-		return item + " unpaid"
-	}).To("outcomes")
+	streams.LeftJoin(orders, payments, streams.Within(time.Hour, streams.Grace(0)),
+		func(item string, payment streams.Opt[int64]) string {
+			if cents, ok := payment.Get(); ok {
+				return fmt.Sprint(item, " paid ", cents)
+			}
+			return item + " unpaid"
+		}).To("outcomes")
 
 	d := drive(b)
 	in := streamtest.Input(d, "orders", serde.String, serde.String)

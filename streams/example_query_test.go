@@ -22,7 +22,7 @@ func runVisitCounter() (app *streams.App, stop func()) {
 	b := streams.NewBuilder()
 	visits := streams.Source(b, "visits", serde.String, serde.String).GroupByKey()
 	visits.Count(streams.Materialized("total"))
-	streams.CountWindows(visits, streams.Tumbling(time.Hour), streams.Materialized("hourly"),
+	streams.CountWindows(visits, streams.Tumbling(time.Hour, streams.Grace(0)), streams.Materialized("hourly"),
 		streams.Retention(24*time.Hour))
 	topology := orExit(b.Build())
 

@@ -173,7 +173,7 @@ func ExampleSink_WithMulticast() {
 func ExampleGroupedStream_Late() {
 	b := streams.NewBuilder()
 	byPage := streams.Source(b, "views", serde.String, serde.String).GroupByKey()
-	counts := streams.CountWindows(byPage, streams.Tumbling(time.Minute))
+	counts := streams.CountWindows(byPage, streams.Tumbling(time.Minute, streams.Grace(0)))
 	byPage.Late(counts).To("late-views")
 
 	d := drive(b)
@@ -191,7 +191,7 @@ func ExampleInZone() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	days := streams.Tumbling(24*time.Hour, streams.InZone(prague))
+	days := streams.Tumbling(24*time.Hour, streams.Grace(0), streams.InZone(prague))
 	b := streams.NewBuilder()
 	streams.CountWindows(streams.Source(b, "views", serde.String, serde.String).GroupByKey(),
 		days).ToStream().To("daily")
@@ -207,7 +207,8 @@ func ExampleInZone() {
 }
 
 func ExampleOffset() {
-	weeks := streams.Tumbling(7*24*time.Hour, streams.Offset(4*24*time.Hour)) // 1970 began on a Thursday
+	weeks := streams.Tumbling(7*24*time.Hour, streams.Grace(0),
+		streams.Offset(4*24*time.Hour)) // 1970 began on a Thursday
 	b := streams.NewBuilder()
 	streams.CountWindows(streams.Source(b, "views", serde.String, serde.String).GroupByKey(),
 		weeks).ToStream().To("weekly")
@@ -224,7 +225,7 @@ func ExampleOffset() {
 
 func ExampleStream_DeduplicateByKey() {
 	b := streams.NewBuilder()
-	streams.Source(b, "alerts", serde.String, serde.String).DeduplicateByKey(time.Hour).To("pages")
+	streams.Source(b, "alerts", serde.String, serde.String).DeduplicateByKey(time.Hour, streams.Grace(0)).To("pages")
 
 	d := drive(b)
 	alerts := streamtest.Input(d, "alerts", serde.String, serde.String)
@@ -258,7 +259,8 @@ func ExampleBuilder_SortInputs() {
 func ExampleDeduplicate() {
 	b := streams.NewBuilder()
 	payments := streams.Source(b, "payments", serde.String, serde.String)
-	streams.Deduplicate(payments, func(_, invoice string) string { return invoice }, time.Hour).To("once")
+	streams.Deduplicate(payments, func(_, invoice string) string { return invoice }, time.Hour,
+		streams.Grace(0)).To("once")
 
 	d := drive(b)
 	in := streamtest.Input(d, "payments", serde.String, serde.String)

@@ -36,7 +36,7 @@ func ExampleMonths() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	months := streams.Months(1, streams.InZone(berlin))
+	months := streams.Months(1, streams.Grace(0), streams.InZone(berlin))
 	b := streams.NewBuilder()
 	orders := streams.Source(b, "orders", serde.String, serde.String)
 	streams.CountWindows(orders.GroupByKey(), months).ToStream().To("monthly")
@@ -58,7 +58,7 @@ func ExampleMonths() {
 func ExampleEmitEarly() {
 	b := streams.NewBuilder()
 	views := streams.Source(b, "views", serde.String, serde.String)
-	hourly := streams.CountWindows(views.GroupByKey(), streams.Tumbling(time.Hour))
+	hourly := streams.CountWindows(views.GroupByKey(), streams.Tumbling(time.Hour, streams.Grace(0)))
 	soFar := streams.SuppressUntilWindowCloses(hourly, streams.EmitEarly(10*time.Minute))
 	streams.MapKeys(soFar.ToStream(), func(page streams.Windowed[string]) string { return page.Key }).To("so-far")
 
@@ -97,7 +97,7 @@ func ExampleTopN() {
 func ExampleTopNWindows() {
 	b := streams.NewBuilder().UseJSON()
 	views := streams.Source(b, "views", serde.String, serde.String)
-	hourly := streams.CountWindows(views.GroupByKey(), streams.Tumbling(time.Hour))
+	hourly := streams.CountWindows(views.GroupByKey(), streams.Tumbling(time.Hour, streams.Grace(0)))
 	top := streams.TopNWindows(hourly, 2, func(_ string, n int64) (string, int64) { return "pages", n })
 	hour := func(w streams.Windowed[string]) string { return w.Start.Format(time.Kitchen) }
 	streams.MapKeys(streams.SuppressUntilWindowCloses(top).ToStream(), hour).To("top")

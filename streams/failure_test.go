@@ -149,10 +149,10 @@ func TestFailureDownstreamOfTable(t *testing.T) {
 			return in.GroupByKey().Reduce(keepLatest).ToStream()
 		},
 		"windows": func(in Stream[string, string]) Stream[string, string] {
-			return unwindow(ReduceWindows(in.GroupByKey(), Tumbling(time.Minute), keepLatest).ToStream())
+			return unwindow(ReduceWindows(in.GroupByKey(), Tumbling(time.Minute, Grace(0)), keepLatest).ToStream())
 		},
 		"sessions": func(in Stream[string, string]) Stream[string, string] {
-			return unwindow(ReduceSessions(in.GroupByKey(), Session(time.Minute), keepLatest).ToStream())
+			return unwindow(ReduceSessions(in.GroupByKey(), Session(time.Minute, Grace(0)), keepLatest).ToStream())
 		},
 	} {
 		b := NewBuilder()
@@ -201,7 +201,7 @@ func TestFailureIsIsolated(t *testing.T) {
 	panicOnBad := func(s Stream[string, string]) Stream[string, string] {
 		return MapValues(s, func(v string) string { return concat("", v) })
 	}
-	tens := Tumbling(10 * time.Millisecond)
+	tens := Tumbling(10*time.Millisecond, Grace(0))
 	gap := Session(10*time.Millisecond, Grace(time.Hour))
 	for name, c := range map[string]struct {
 		build     func(left, right Stream[string, string]) Stream[string, string]
@@ -212,14 +212,14 @@ func TestFailureIsIsolated(t *testing.T) {
 			return unwindow(AggregateWindows(in.GroupByKey(), tens, empty, add, EmitFinal()).ToStream())
 		}, "a=1@1 b=2@1 c=3@1 x=bad@15 x=good@16 x=end@50", "a=1 b=2 c=3 x=good", "x=bad"},
 		"the record that closes sliding windows": {func(in, _ Stream[string, string]) Stream[string, string] {
-			return unwindow(AggregateWindows(in.GroupByKey(), Sliding(10*time.Millisecond), empty, add,
+			return unwindow(AggregateWindows(in.GroupByKey(), Sliding(10*time.Millisecond, Grace(0)), empty, add,
 				EmitFinal()).ToStream())
 		}, "a=1@10 b=2@10 x=bad@30 x=good@31 x=end@50", "a=1 b=2 x=good", "x=bad"},
 		"downstream of windows": {func(in, _ Stream[string, string]) Stream[string, string] {
 			return panicOnBad(unwindow(ReduceWindows(in.GroupByKey(), tens, keepLatest, EmitFinal()).ToStream()))
 		}, "a=bad@1 b=2@1 c=3@1 x=good@15 x=end@50", "b=2 c=3 x=good", ""},
 		"downstream of sessions": {func(in, _ Stream[string, string]) Stream[string, string] {
-			return panicOnBad(unwindow(ReduceSessions(in.GroupByKey(), Session(10*time.Millisecond),
+			return panicOnBad(unwindow(ReduceSessions(in.GroupByKey(), Session(10*time.Millisecond, Grace(0)),
 				keepLatest, EmitFinal()).ToStream()))
 		}, "a=bad@1 b=2@1 c=3@1 x=good@25 x=end@50", "b=2 c=3 x=good", ""},
 		"downstream of Suppress": {func(in, _ Stream[string, string]) Stream[string, string] {
@@ -232,7 +232,8 @@ func TestFailureIsIsolated(t *testing.T) {
 			return unwindow(AggregateSessions(in.GroupByKey(), gap, empty, add, merge, EmitEach()).ToStream())
 		}, "k=A@100 k=B@116 k=bad@108", "k=A k=B", "k=bad"},
 		"first of a sliding window": {func(in, _ Stream[string, string]) Stream[string, string] {
-			return unwindow(AggregateWindows(in.GroupByKey(), Sliding(10*time.Millisecond), empty, add).ToStream())
+			return unwindow(AggregateWindows(in.GroupByKey(), Sliding(10*time.Millisecond, Grace(0)), empty,
+				add).ToStream())
 		}, "k=bad@100", "", "k=bad"},
 		"first of a key": {func(in, _ Stream[string, string]) Stream[string, string] {
 			return Aggregate(in.GroupByKey(), empty, add).ToStream()
@@ -241,12 +242,12 @@ func TestFailureIsIsolated(t *testing.T) {
 			return unwindow(AggregateWindows(in.GroupByKey(), tens, empty, add).ToStream())
 		}, "k=bad@1 j=1@1", "j=1", "k=bad"},
 		"a pair": {func(left, right Stream[string, string]) Stream[string, string] {
-			return LeftJoin(left, right, Within(10*time.Millisecond), func(l string, r Opt[string]) string {
+			return LeftJoin(left, right, Within(10*time.Millisecond, Grace(0)), func(l string, r Opt[string]) string {
 				return concat(l, r.value)
 			})
 		}, "k=L@100 >k=bad@101 x=end@1000", "k=L", "k=bad"},
 		"an unmatched record": {func(left, right Stream[string, string]) Stream[string, string] {
-			return LeftJoin(left, right, Within(10*time.Millisecond), func(l string, _ Opt[string]) string {
+			return LeftJoin(left, right, Within(10*time.Millisecond, Grace(0)), func(l string, _ Opt[string]) string {
 				return concat("", l)
 			})
 		}, "k=bad@100 j=1@100 g=good@200 x=end@300", "j=1 g=good", ""},
@@ -283,7 +284,7 @@ func TestDeferredFailureStopsBeforeNextRecord(t *testing.T) {
 	b := NewBuilder()
 	seen := 0
 	in := stringSource(b, "in").Peek(func(_, _ string) { seen++ })
-	ReduceWindows(in.GroupByKey(), Tumbling(10*time.Millisecond), keepLatest,
+	ReduceWindows(in.GroupByKey(), Tumbling(10*time.Millisecond, Grace(0)), keepLatest,
 		EmitFinal()).ToStream().Peek(func(Windowed[string], string) { panic("unlucky") })
 	s := newTestApp(t, b, 1, "in")
 	for _, input := range []string{"a=1@1", "a=2@15", "a=3@16"} {

@@ -46,7 +46,7 @@ func passing[V any](kind string) *Builder {
 	case "distinct":
 		CountDistinct(in.GroupByKey(), func(_, v string) V { return zero(v) })
 	case "windows":
-		ReduceWindows(MapValues(in, zero).GroupByKey(), Tumbling(time.Hour), func(v, _ V) V { return v })
+		ReduceWindows(MapValues(in, zero).GroupByKey(), Tumbling(time.Hour, Grace(0)), func(v, _ V) V { return v })
 	}
 	return b
 }

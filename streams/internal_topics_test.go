@@ -23,7 +23,7 @@ func TestOutputPartitionsAdded(t *testing.T) {
 	in.To("loop")
 	stringSource(b, "loop").ForEach(func(string, string) { panic("to the dead letter topic") })
 	timed := stringSource(b, "timed").GroupByKey()
-	timed.Late(CountWindows(timed, Tumbling(time.Second))).To("late")
+	timed.Late(CountWindows(timed, Tumbling(time.Second, Grace(0)))).To("late")
 	outputs := []string{"sink", "dynamic", "loop", "dead", "late"}
 	s := newTestApp(t, b, 1, append(outputs, "in", "timed")...)
 	s.config.OnFailure = func(taskrunner.Failure) taskrunner.FailureAction {

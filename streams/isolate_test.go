@@ -117,11 +117,11 @@ func scribbledTopology(s *scribbler) *streams.Builder {
 	global := streams.GlobalTableSource(b, "global", serde.String, lists)
 	regrouped := streams.GroupTable(table, func(_ string, v intList) (string, intList) { return "all", s.concat(v) })
 	sums := byKey.Reduce(s.reduce, streams.Named("sums"), streams.EmitEach())
-	sessions := streams.ReduceSessions(byKey, streams.Session(time.Second), s.reduce)
+	sessions := streams.ReduceSessions(byKey, streams.Session(time.Second, streams.Grace(0)), s.reduce)
 	for _, out := range []listStream{
 		sums.Suppress(2 * time.Millisecond).ToStream(),
 		sums.Filter(keepList, streams.Materialized("kept")).ToStream(),
-		streams.Join(sums.ToStream(), in, streams.Within(time.Second), s.two),
+		streams.Join(sums.ToStream(), in, streams.Within(time.Second, streams.Grace(0)), s.two),
 		windowed(streams.JoinTables(sessions, streams.MapTable(sessions, s.one), s.two)),
 		in.Filter(keepList), in.Peek(func(_ string, v intList) { s.concat(v) }), in.Split().Branch("", keepList), processed,
 		streams.MapValues(in, s.one).ToTable(streams.Materialized("mapped")).ToStream(),
@@ -134,14 +134,15 @@ func scribbledTopology(s *scribbler) *streams.Builder {
 		streams.MapValues(byKey.Reduce(s.reduce).ToStream(), s.one),
 		streams.Aggregate(byKey, initial, s.add).WithValueSerde(lists).Filter(keepList).ToStream(),
 		streams.Cogroup(byKey, s.add).Aggregate(initial).WithValueSerde(lists).ToStream(),
-		windowed(streams.ReduceWindows(byKey, streams.Hopping(4*time.Millisecond, 2*time.Millisecond), s.reduce)),
-		windowed(streams.AggregateWindows(byKey, streams.Sliding(2*time.Millisecond), initial,
+		windowed(streams.ReduceWindows(byKey, streams.Hopping(4*time.Millisecond, 2*time.Millisecond, streams.Grace(0)),
+			s.reduce)),
+		windowed(streams.AggregateWindows(byKey, streams.Sliding(2*time.Millisecond, streams.Grace(0)), initial,
 			s.add).WithValueSerde(lists)),
-		windowed(streams.AggregateSessions(byKey, streams.Session(time.Second), initial, s.add,
+		windowed(streams.AggregateSessions(byKey, streams.Session(time.Second, streams.Grace(0)), initial, s.add,
 			s.add).WithValueSerde(lists)),
 		streams.MapTable(table, s.one).ToStream(),
 		streams.AggregateTable(regrouped, initial, s.add, s.add).WithValueSerde(lists).ToStream(),
-		streams.JoinTable(in, table, s.two), streams.Join(in, in, streams.Within(time.Second), s.two),
+		streams.JoinTable(in, table, s.two), streams.Join(in, in, streams.Within(time.Second, streams.Grace(0)), s.two),
 		streams.JoinTables(table, streams.MapTable(table, s.one), s.two).ToStream(),
 		streams.JoinGlobal(in, global, func(k string, _ intList) string { return k }, s.two),
 	} {
@@ -220,11 +221,13 @@ func TestDriverReportsModifiedRecords(t *testing.T) {
 	selector := func(k string, v intList) string { v[0]++; return k }
 	left := func(l, _ intList) intList { return l }
 	for name, build := range map[string]func(*streams.Builder, listStream){
-		"Filter":        func(_ *streams.Builder, in listStream) { in.Filter(predicate) },
-		"Branch":        func(_ *streams.Builder, in listStream) { in.Split().Branch("", predicate) },
-		"Table.Filter":  func(_ *streams.Builder, in listStream) { in.ToTable().Filter(predicate) },
-		"GroupBy":       func(_ *streams.Builder, in listStream) { streams.GroupBy(in, selector) },
-		"Deduplicate":   func(_ *streams.Builder, in listStream) { streams.Deduplicate(in, selector, time.Hour) },
+		"Filter":       func(_ *streams.Builder, in listStream) { in.Filter(predicate) },
+		"Branch":       func(_ *streams.Builder, in listStream) { in.Split().Branch("", predicate) },
+		"Table.Filter": func(_ *streams.Builder, in listStream) { in.ToTable().Filter(predicate) },
+		"GroupBy":      func(_ *streams.Builder, in listStream) { streams.GroupBy(in, selector) },
+		"Deduplicate": func(_ *streams.Builder, in listStream) {
+			streams.Deduplicate(in, selector, time.Hour, streams.Grace(0))
+		},
 		"CountDistinct": func(_ *streams.Builder, in listStream) { streams.CountDistinct(in.GroupByKey(), selector) },
 		"TopValues": func(_ *streams.Builder, in listStream) {
 			streams.TopValues(in.GroupByKey(), 1, func(v intList) int { return len(selector("", v)) })

@@ -30,11 +30,11 @@ func LeftJoinTable[K, V, T, R any](
 // JoinWindows specifies how far apart the timestamps of two joined records may be.
 type JoinWindows struct{ w operator.JoinWindows }
 
-// Within returns JoinWindows that match records at most d apart.
+// Within returns JoinWindows that match records at most d apart. The option Grace is required.
 func Within(d time.Duration, opts ...WindowOption) JoinWindows { return Between(d, d, opts...) }
 
 // Between returns JoinWindows that match a left record with timestamp t to the right records in
-// [t-before, t+after].
+// [t-before, t+after]. The option Grace is required.
 func Between(before, after time.Duration, opts ...WindowOption) JoinWindows {
 	return JoinWindows{operator.Between(before, after, parseOptions(opts))}
 }

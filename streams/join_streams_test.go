@@ -181,7 +181,7 @@ func TestStreamSelfJoin(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
 	in := stringSource(b, "in")
-	Join(in, in, Within(millis(5)), func(l, r string) string { return l + r }).To("out")
+	Join(in, in, Within(millis(5), Grace(0)), func(l, r string) string { return l + r }).To("out")
 	s := newTestApp(t, b, 1, "in", "out")
 	for _, input := range []string{"k=a@1", "k=b@3", "k=c@7"} {
 		s.send("in", 0, parseRecord(input))
@@ -296,7 +296,7 @@ func TestJoinLate(t *testing.T) {
 func TestJoinCommitsEarly(t *testing.T) {
 	t.Parallel()
 	for cache, early := range map[int64]bool{1 << 30: false, 64 << 10: true} {
-		s := newTestApp(t, streamJoinTopology("inner", Within(millis(5))), 1, "left", "right", "out")
+		s := newTestApp(t, streamJoinTopology("inner", Within(millis(5), Grace(0))), 1, "left", "right", "out")
 		s.config.CacheBytes = cache
 		s.restart()
 		var before float64

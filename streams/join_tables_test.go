@@ -194,7 +194,8 @@ func TestFirstValueIsNotShared(t *testing.T) {
 		sum["x"] += next["x"]
 		return sum
 	}
-	ReduceWindows(in.GroupByKey(), Hopping(20*time.Millisecond, 10*time.Millisecond), sum).ToStream().To("out")
+	ReduceWindows(in.GroupByKey(), Hopping(20*time.Millisecond, 10*time.Millisecond, Grace(0)),
+		sum).ToStream().To("out")
 	s := newTestApp(t, b, 1, "in", "out")
 	for _, at := range []string{"15", "16"} {
 		s.send("in", 0, parseRecord(`k={"x":1}@`+at))
@@ -297,7 +298,7 @@ func TestSelfJoinDeletesRow(t *testing.T) {
 func TestSelfJoinRetractsExtendedSession(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	counts := CountSessions(stringSource(b, "in").GroupByKey(), Session(time.Second))
+	counts := CountSessions(stringSource(b, "in").GroupByKey(), Session(time.Second, Grace(0)))
 	LeftJoinTables(counts, counts,
 		func(l int64, r Opt[int64]) string { return fmt.Sprint(l, r.value) }).ToStream().To("out")
 	s := newTestApp(t, b, 1, "in", "out")

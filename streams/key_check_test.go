@@ -125,7 +125,7 @@ func valueAsForeignKey(_, v string) (string, bool) { return v, true }
 var meetings = map[string]func(a, b stringStream){
 	"stream-table":  func(a, b stringStream) { JoinTable(a, b.ToTable(), joinWithBar).To("out") },
 	"table-table":   func(a, b stringStream) { JoinTables(a.ToTable(), b.ToTable(), joinWithBar).ToStream().To("out") },
-	"stream-stream": func(a, b stringStream) { Join(a, b, Within(time.Second), joinWithBar).To("out") },
+	"stream-stream": func(a, b stringStream) { Join(a, b, Within(time.Second, Grace(0)), joinWithBar).To("out") },
 	"cogroup": func(a, b stringStream) {
 		count := func(_, _ string, n int64) int64 { return n + 1 }
 		both := Cogroup(a.GroupByKey(), count).And(Cogroup(b.GroupByKey(), count))

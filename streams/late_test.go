@@ -84,10 +84,10 @@ func TestLateBehindRepartitionTopic(t *testing.T) {
 	t.Parallel()
 	b := streams.NewBuilder()
 	in := streams.MapKeys(textSource(b, "in"), strings.ToUpper)
-	lateForWindows(streams.Tumbling(ms(10)))(in, in).To("windows")
-	in.Late(streams.Join(in, in, streams.Within(ms(10)), joinTexts)).To("join")
-	in.Late(in.DeduplicateByKey(ms(10), streams.Named("keys"))).To("by-key")
-	in.Late(streams.Deduplicate(in, func(_, id string) string { return id }, ms(10))).To("by-id")
+	lateForWindows(streams.Tumbling(ms(10), streams.Grace(0)))(in, in).To("windows")
+	in.Late(streams.Join(in, in, streams.Within(ms(10), streams.Grace(0)), joinTexts)).To("join")
+	in.Late(in.DeduplicateByKey(ms(10), streams.Grace(0), streams.Named("keys"))).To("by-key")
+	in.Late(streams.Deduplicate(in, func(_, id string) string { return id }, ms(10), streams.Grace(0))).To("by-id")
 	d := startDriver(t, b)
 	textInput(d, "in").SendRecord(textAt("a", "timely", 100))
 	textInput(d, "in").SendRecord(textAt("b", "late", 1))
@@ -100,7 +100,7 @@ func TestLateBehindRepartitionTopic(t *testing.T) {
 func TestLateBuildErrors(t *testing.T) {
 	t.Parallel()
 	checkBuildError(t, "counts, which is not a windowed aggregation of this stream", func(b *streams.Builder) {
-		minutes := streams.Tumbling(time.Minute)
+		minutes := streams.Tumbling(time.Minute, streams.Grace(0))
 		counts := streams.CountWindows(textSource(b, "in").GroupByKey(), minutes, streams.Named("counts"))
 		textSource(b, "other").GroupByKey().Late(counts).To("late")
 	})

@@ -141,11 +141,11 @@ func TestMemoryIsBounded(t *testing.T) {
 	)
 	for name, build := range map[string]func(b *Builder, in Stream[string, string]){
 		"sessions": func(_ *Builder, in Stream[string, string]) {
-			ReduceSessions(in.GroupByKey(), Session(millis(20)), func(_, v string) string { return v },
+			ReduceSessions(in.GroupByKey(), Session(millis(20), Grace(0)), func(_, v string) string { return v },
 				EmitFinal()).ToStream().To("out")
 		},
 		"join": func(b *Builder, in Stream[string, string]) {
-			OuterJoin(in, stringSource(b, "other"), Within(millis(20)), func(a, b Opt[string]) string {
+			OuterJoin(in, stringSource(b, "other"), Within(millis(20), Grace(0)), func(a, b Opt[string]) string {
 				return ""
 			}).To("out")
 		},
@@ -206,7 +206,7 @@ func TestExpiredKeysAreEvicted(t *testing.T) {
 	}
 	const rounds = 1000
 	b := NewBuilder()
-	Join(stringSource(b, "in"), stringSource(b, "other"), Within(millis(20)), func(a, b string) string {
+	Join(stringSource(b, "in"), stringSource(b, "other"), Within(millis(20), Grace(0)), func(a, b string) string {
 		return ""
 	}).To("out")
 	s := newTestApp(t, b, 1, "in", "other", "out")

@@ -52,7 +52,7 @@ func TestMetrics(t *testing.T) {
 			panic("bad")
 		}
 	}, Named("look"))
-	CountWindows(in.GroupByKey(), Tumbling(10*time.Millisecond), Materialized("w"), Named("count"))
+	CountWindows(in.GroupByKey(), Tumbling(10*time.Millisecond, Grace(0)), Materialized("w"), Named("count"))
 	in.To("out")
 	s := newTestApp(t, b, 2, "in", "out")
 	s.config.OnFailure = func(taskrunner.Failure) taskrunner.FailureAction {
@@ -140,9 +140,9 @@ func TestDroppedRecordsAreLoggedOnce(t *testing.T) {
 	b := NewBuilder()
 	records := stringSource(b, "in")
 	in := records.GroupByKey()
-	CountWindows(in, Tumbling(10*time.Millisecond), Named("windows"))
-	CountWindows(in, Sliding(10*time.Millisecond), Named("sliding"))
-	CountSessions(in, Session(10*time.Millisecond), Named("sessions"))
+	CountWindows(in, Tumbling(10*time.Millisecond, Grace(0)), Named("windows"))
+	CountWindows(in, Sliding(10*time.Millisecond, Grace(0)), Named("sliding"))
+	CountSessions(in, Session(10*time.Millisecond, Grace(0)), Named("sessions"))
 	JoinTable(records, stringSource(b, "rows").ToTable(), func(v, row string) string { return v + row }, Named("table"))
 	s := newTestApp(t, b, 1, "in", "rows")
 	var logs []string
@@ -174,7 +174,7 @@ func TestDroppedRecordsAreLoggedOnce(t *testing.T) {
 func TestDuplicatesAreCounted(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	stringSource(b, "in").DeduplicateByKey(time.Second).To("out")
+	stringSource(b, "in").DeduplicateByKey(time.Second, Grace(0)).To("out")
 	s := newTestApp(t, b, 1, "in", "out")
 	s.sendAll("in", "a=1@1 a=2@2 b=3@3 a=4@4")
 	s.processAll()

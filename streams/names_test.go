@@ -44,11 +44,11 @@ func TestDerivedNamesIgnoreStatelessOperatorsAndOrder(t *testing.T) {
 		items := TableSource(b, "items", serde.String, serde.String)
 		statements := []func(){
 			func() { GroupBy(orders, valueAsKey).Count() },
-			func() { CountWindows(orders.GroupByKey(), Tumbling(time.Minute)) },
+			func() { CountWindows(orders.GroupByKey(), Tumbling(time.Minute, Grace(0))) },
 			func() { orders.GroupByKey().Reduce(keepLatest, Named("best")).Suppress(time.Second) },
-			func() { orders.DeduplicateByKey(time.Second).GroupByKey().Count() },
+			func() { orders.DeduplicateByKey(time.Second, Grace(0)).GroupByKey().Count() },
 			func() { orders.Repartition() },
-			func() { Join(orders, stringSource(b, "payments"), Within(time.Second), keepLatest) },
+			func() { Join(orders, stringSource(b, "payments"), Within(time.Second, Grace(0)), keepLatest) },
 			func() { JoinTable(SelectKey(orders, valueAsKey), shops, keepLatest) },
 			func() { JoinForeignKey(items, shops, valueAsForeignKey, keepLatest) },
 			func() { GroupTable(shops, identityPair).Count() },
@@ -122,8 +122,8 @@ func TestPortedOperatorsKeepTheirJavaNames(t *testing.T) {
 	b := NewBuilder()
 	left := stringSource(b, "left")
 	right := stringSource(b, "right")
-	Join(left, right, Within(time.Second), keepLatest, Named("KSTREAM-JOINTHIS-0000000004-store"))
-	OuterJoin(left, right, Within(time.Second), func(_, _ Opt[string]) string { return "" },
+	Join(left, right, Within(time.Second, Grace(0)), keepLatest, Named("KSTREAM-JOINTHIS-0000000004-store"))
+	OuterJoin(left, right, Within(time.Second, Grace(0)), func(_, _ Opt[string]) string { return "" },
 		Named("KSTREAM-OUTERTHIS-0000000024-store"))
 	rows := left.ToTable(Named("KSTREAM-TOTABLE-STATE-STORE-0000000002"))
 	rows.Suppress(time.Second, Named("KTABLE-SUPPRESS-STATE-STORE-0000000030"))
@@ -144,7 +144,9 @@ func TestPortedOperatorsKeepTheirJavaNames(t *testing.T) {
 func TestRenamedStore(t *testing.T) {
 	t.Parallel()
 	count := func(s Stream[string, string], opts ...AggregateOption) { GroupBy(s, valueAsKey).Count(opts...) }
-	unique := func(b *Builder) Stream[string, string] { return stringSource(b, "in").DeduplicateByKey(time.Second) }
+	unique := func(b *Builder) Stream[string, string] {
+		return stringSource(b, "in").DeduplicateByKey(time.Second, Grace(0))
+	}
 	for name, c := range map[string]struct {
 		newVersion func(*Builder)
 		isRefused  bool
@@ -191,7 +193,8 @@ func TestOffsetMetadataFitsLimit(t *testing.T) {
 	b := NewBuilder()
 	groups := stringSource(b, "in").GroupByKey()
 	for i := range 40 {
-		CountWindows(groups, Tumbling(time.Minute), Named(fmt.Sprintf("KSTREAM-AGGREGATE-STATE-STORE-%010d", i)))
+		CountWindows(groups, Tumbling(time.Minute, Grace(0)),
+			Named(fmt.Sprintf("KSTREAM-AGGREGATE-STATE-STORE-%010d", i)))
 	}
 	s := newTestApp(t, b, 1, "in")
 	s.send("in", 0, parseRecord("a=x@1"))

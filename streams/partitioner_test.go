@@ -38,7 +38,8 @@ func TestPartitionersChoosePartitions(t *testing.T) {
 	in := stringSource(b, "in")
 	in.To("sink").WithPartitioner(byLength)
 	in.ToFunc(func(Record[string, string]) string { return "dynamic" }).WithPartitioner(byLength)
-	counts := CountWindows(in.Repartition(Named("by")).WithPartitioner(byLength).GroupByKey(), Tumbling(time.Hour))
+	counts := CountWindows(in.Repartition(Named("by")).WithPartitioner(byLength).GroupByKey(),
+		Tumbling(time.Hour, Grace(0)))
 	counts.ToStream().To("windows").WithPartitioner(func(w Windowed[string], n int) int { return byLength(w.Key, n) })
 	in.To("multicast").WithMulticast(func(r Record[string, string], _ int) []int { return []int{0, 1}[:len(r.Key)-1] })
 	s := newTestApp(t, b, 3, "in", "sink", "dynamic", "windows", "multicast")

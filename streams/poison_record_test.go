@@ -36,11 +36,11 @@ func TestPoisonRecordAtCommit(t *testing.T) {
 			return Aggregate(g, empty, add, Materialized("all")).WithValueSerde(failingSerde).ToStream()
 		},
 		"windows": func(g GroupedStream[string, string]) Stream[string, string] {
-			return unwindow(AggregateWindows(g, Tumbling(time.Hour), empty, add,
+			return unwindow(AggregateWindows(g, Tumbling(time.Hour, Grace(0)), empty, add,
 				Materialized("all")).WithValueSerde(failingSerde).ToStream())
 		},
 		"sessions": func(g GroupedStream[string, string]) Stream[string, string] {
-			return unwindow(AggregateSessions(g, Session(time.Hour), empty, add, join,
+			return unwindow(AggregateSessions(g, Session(time.Hour, Grace(0)), empty, add, join,
 				Materialized("all")).WithValueSerde(failingSerde).ToStream())
 		},
 	} {

@@ -18,7 +18,7 @@ func TestProcessorStateNeedsPartitionedInput(t *testing.T) {
 	timers := WithStores(NewTimers("deadlines", serde.String))
 	for name, displace := range map[string]func(stringStream) stringStream{
 		"SelectKey":   func(s stringStream) stringStream { return SelectKey(s, valueOf) },
-		"Deduplicate": func(s stringStream) stringStream { return Deduplicate(s, valueOf, time.Hour) },
+		"Deduplicate": func(s stringStream) stringStream { return Deduplicate(s, valueOf, time.Hour, Grace(0)) },
 		"Process":     func(s stringStream) stringStream { return Process(s, ignore) },
 	} {
 		for use, c := range map[string]struct {

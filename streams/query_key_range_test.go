@@ -148,7 +148,7 @@ func TestScansInQueries(t *testing.T) {
 		for _, name := range names {
 			in.ToTable(Materialized(name))
 		}
-		CountWindows(in.GroupByKey(), Tumbling(millis(10)), Materialized("windows"), Retention(time.Hour))
+		CountWindows(in.GroupByKey(), Tumbling(millis(10), Grace(0)), Materialized("windows"), Retention(time.Hour))
 		s := newQueriedApp(t, b, "in")
 		s.kill()
 		s.config.Engine = newEngine()

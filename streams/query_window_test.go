@@ -161,8 +161,8 @@ func TestJoinedSessionsEmitOnCommit(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
 	add := func(l, r string) string { return l + r }
-	l := ReduceSessions(stringSource(b, "left").GroupByKey(), Session(10*time.Millisecond), add)
-	r := ReduceSessions(stringSource(b, "right").GroupByKey(), Session(10*time.Millisecond), add)
+	l := ReduceSessions(stringSource(b, "left").GroupByKey(), Session(10*time.Millisecond, Grace(0)), add)
+	r := ReduceSessions(stringSource(b, "right").GroupByKey(), Session(10*time.Millisecond, Grace(0)), add)
 	times := func(w Windowed[string]) string { return fmt.Sprint(w.Start.UnixMilli(), "-", w.End.UnixMilli()) }
 	MapKeys(l.ToStream(), times).To("lefts")
 	MapKeys(JoinTables(l, r, add).ToStream(), times).To("joined")
@@ -305,7 +305,7 @@ func TestReadWindows(t *testing.T) {
 }
 
 func testReadWindows(s *testApp, retain moldau.Timestamp, kind string) {
-	keys := TimeWindowedSerde(serde.String, Tumbling(10*time.Millisecond))
+	keys := TimeWindowedSerde(serde.String, Tumbling(10*time.Millisecond, Grace(0)))
 	if kind == "sessions" {
 		keys = SessionWindowedSerde(serde.String)
 	}
@@ -431,7 +431,7 @@ func TestTimersReadWindows(t *testing.T) {
 func TestJoinWindowedWithKeyValueTable(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	counts := CountWindows(stringSource(b, "in").GroupByKey(), Tumbling(10*time.Millisecond))
+	counts := CountWindows(stringSource(b, "in").GroupByKey(), Tumbling(10*time.Millisecond, Grace(0)))
 	highest := MapTable(counts, func(n int64) int64 { return n }).ToStream().ToTable(Materialized("all"))
 	joined := LeftJoinTables(highest, counts, func(n int64, now Opt[int64]) string { return fmt.Sprint(n, " ", now) })
 	joined.ToStream().To("out")
@@ -463,8 +463,8 @@ func TestFetchWindowsWithSuppressedDeletion(t *testing.T) {
 	g := stringSource(b, "in").GroupByKey()
 	single := func(_ Windowed[string], n int64) bool { return n == 1 }
 	tables := map[string]Table[Windowed[string], int64]{
-		"windows":  CountWindows(g, Tumbling(millis(100))).Filter(single).Suppress(millis(10)),
-		"sessions": CountSessions(g, Session(millis(100))).Filter(single).Suppress(millis(10)),
+		"windows":  CountWindows(g, Tumbling(millis(100), Grace(0))).Filter(single).Suppress(millis(10)),
+		"sessions": CountSessions(g, Session(millis(100), Grace(0))).Filter(single).Suppress(millis(10)),
 	}
 	Process(stringSource(b, "ask"), func() Processor[string, string, string, string] {
 		return &windowLookupProcessor{tables: tables}

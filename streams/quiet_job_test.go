@@ -21,19 +21,19 @@ const quietWindow = 10 * time.Second
 // quietTopologies have one kind of expiring state each. They use the topics in, other and out.
 var quietTopologies = map[string]func(in, other Stream[string, string]){
 	"outer join": func(in, other Stream[string, string]) {
-		OuterJoin(in, other, Within(quietWindow), func(_, _ Opt[string]) string { return "joined" }).To("out")
+		OuterJoin(in, other, Within(quietWindow, Grace(0)), func(_, _ Opt[string]) string { return "joined" }).To("out")
 	},
 	"sessions": func(in, _ Stream[string, string]) {
-		CountSessions(in.GroupByKey(), Session(quietWindow), EmitFinal()).ToStream().To("out")
+		CountSessions(in.GroupByKey(), Session(quietWindow, Grace(0)), EmitFinal()).ToStream().To("out")
 	},
 	"sliding windows": func(in, _ Stream[string, string]) {
-		CountWindows(in.GroupByKey(), Sliding(quietWindow), EmitFinal()).ToStream().To("out")
+		CountWindows(in.GroupByKey(), Sliding(quietWindow, Grace(0)), EmitFinal()).ToStream().To("out")
 	},
 	"tumbling windows": func(in, _ Stream[string, string]) {
-		CountWindows(in.GroupByKey(), Tumbling(quietWindow), EmitFinal()).ToStream().To("out")
+		CountWindows(in.GroupByKey(), Tumbling(quietWindow, Grace(0)), EmitFinal()).ToStream().To("out")
 	},
 	"deduplication": func(in, _ Stream[string, string]) {
-		in.DeduplicateByKey(quietWindow).To("out")
+		in.DeduplicateByKey(quietWindow, Grace(0)).To("out")
 	},
 	"time to live": func(in, _ Stream[string, string]) {
 		in.ToTable(TimeToLive(quietWindow)).ToStream().To("out")

@@ -68,7 +68,7 @@ func TestLocalRowsRefillTheChangelog(t *testing.T) {
 	t.Parallel()
 	topologies := map[string]func() *Builder{
 		"table":    tableTopology,
-		"windows":  func() *Builder { return counting(Tumbling(time.Hour)) },
+		"windows":  func() *Builder { return counting(Tumbling(time.Hour, Grace(0))) },
 		"sessions": func() *Builder { return countingSessions(time.Hour) },
 	}
 	deleteTopic := func(s *testApp) { s.cluster.DeleteTopic(rowsChangelog.Topic) }

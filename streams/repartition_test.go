@@ -23,7 +23,7 @@ func TestKAFKA9298JoinedTwice(t *testing.T) {
 	joiner := func(v, row string) string { return v + "-" + row }
 	JoinTable(byValue, names, joiner).To("named")
 	JoinTable(byValue, sizes, joiner).To("sized")
-	Join(byValue, byValue, Within(0), joiner).To("pairs")
+	Join(byValue, byValue, Within(0, Grace(0)), joiner).To("pairs")
 	s := newTestApp(t, b, 1, "in", "names", "sizes", "named", "sized", "pairs")
 	s.send("names", 0, parseRecord("x=Xaver@1"))
 	s.send("sizes", 0, parseRecord("x=XL@1"))
@@ -46,7 +46,7 @@ func TestNamedJoinOfRekeyedStreams(t *testing.T) {
 	byValue := func(topic string) Stream[string, string] {
 		return SelectKey(stringSource(b, topic), func(_, v string) string { return v })
 	}
-	Join(byValue("left"), byValue("right"), Within(0), func(l, r string) string { return l + r },
+	Join(byValue("left"), byValue("right"), Within(0, Grace(0)), func(l, r string) string { return l + r },
 		Named("pair")).To("out")
 	if _, err := b.Build(); err != nil {
 		t.Fatal(err)

@@ -17,8 +17,8 @@ func TestCountsOmitValues(t *testing.T) {
 	b := NewBuilder()
 	g := groupedAsOne(b)
 	g.Count()
-	CountWindows(g, Tumbling(time.Hour))
-	CountSessions(g, Session(time.Hour))
+	CountWindows(g, Tumbling(time.Hour, Grace(0)))
+	CountSessions(g, Session(time.Hour, Grace(0)))
 	rows := stringSource(b, "rows").ToTable()
 	GroupTable(rows, func(_, v string) (string, string) { return "all", v }).Count(Named("rows"))
 	s := newTestApp(t, b, 1, "in", "rows")
@@ -39,7 +39,7 @@ func TestNewOperatorsSkipOmittedValues(t *testing.T) {
 	b := NewBuilder()
 	g := groupedAsOne(b)
 	MapValues(g.Count().ToStream(), func(n int64) string { return fmt.Sprint(n) }).To("count")
-	g.Late(CountWindows(g, Tumbling(time.Second))).To("late")
+	g.Late(CountWindows(g, Tumbling(time.Second, Grace(0)))).To("late")
 	g.Reduce(func(a, b string) string { return a + "," + b }).ToStream().To("values")
 	s := newTestApp(t, b, 1, "in", "count", "late", "values")
 	for _, value := range []string{"a", "", omitted} {
@@ -62,7 +62,8 @@ func TestNewOperatorsSkipOmittedValues(t *testing.T) {
 func TestJoinResultIsNotRepartitioned(t *testing.T) {
 	b := NewBuilder()
 	rekeyed := SelectKey(stringSource(b, "left"), func(_, v string) string { return v })
-	joined := Join(rekeyed, stringSource(b, "right"), Within(time.Hour), func(l, r string) string { return l + r })
+	joined := Join(rekeyed, stringSource(b, "right"), Within(time.Hour, Grace(0)),
+		func(l, r string) string { return l + r })
 	joined.GroupByKey().Count(Named("pairs"))
 	topology, err := b.Build()
 	if err != nil {

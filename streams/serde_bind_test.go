@@ -108,21 +108,21 @@ func TestOperatorsBindSerdes(t *testing.T) {
 		}, "r a b"},
 		"tumbling": {func(b builder, s textStream) textStream {
 			return unwindow(streams.SuppressUntilWindowCloses(streams.ReduceWindows(both(b, s),
-				streams.Tumbling(time.Minute), concat, all)))
+				streams.Tumbling(time.Minute, streams.Grace(0)), concat, all)))
 		}, "r a b"},
 		"sliding": {func(b builder, s textStream) textStream {
-			return unwindow(streams.ReduceWindows(both(b, s), streams.Sliding(time.Minute), concat,
+			return unwindow(streams.ReduceWindows(both(b, s), streams.Sliding(time.Minute, streams.Grace(0)), concat,
 				streams.EmitFinal(), all))
 		}, "b"},
 		"session": {func(b builder, s textStream) textStream {
-			return unwindow(streams.ReduceSessions(both(b, s), streams.Session(time.Minute), concat,
+			return unwindow(streams.ReduceSessions(both(b, s), streams.Session(time.Minute, streams.Grace(0)), concat,
 				streams.EmitFinal(), all))
 		}, "r a b"},
 		"stream join": {func(b builder, s textStream) textStream {
-			return streams.LeftJoin(s, right(b), streams.Within(time.Minute), concatOpt)
+			return streams.LeftJoin(s, right(b), streams.Within(time.Minute, streams.Grace(0)), concatOpt)
 		}, "b r"},
 		"unmatched": {func(b builder, s textStream) textStream {
-			return streams.LeftJoin(s, right(b), streams.Within(time.Millisecond), concatOpt)
+			return streams.LeftJoin(s, right(b), streams.Within(time.Millisecond, streams.Grace(0)), concatOpt)
 		}, "b"},
 		"table join": {func(b builder, s textStream) textStream {
 			return streams.JoinTable(s, rightTable(b), concat)

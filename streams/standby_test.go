@@ -72,7 +72,7 @@ func TestStandbyExpiresAndTakesOver(t *testing.T) {
 			grouped := stringSource(b, "in").GroupByKey()
 			grouped.Count(Materialized("totals"))
 			CountWindows(grouped, Tumbling(time.Second, Grace(time.Second)), EmitFinal()).ToStream().To("windows")
-			CountSessions(grouped, Session(400*time.Millisecond), EmitFinal()).ToStream().To("sessions")
+			CountSessions(grouped, Session(400*time.Millisecond, Grace(0)), EmitFinal()).ToStream().To("sessions")
 			s := newTestApp(t, b, 1, "in", "windows", "sessions")
 			send := func(round int) {
 				for n := range 5 {

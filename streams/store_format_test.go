@@ -59,7 +59,7 @@ func countingSessions(grace time.Duration) *Builder {
 func TestMissingChangelog(t *testing.T) {
 	t.Parallel()
 	for _, when := range []string{"stopped", "running"} {
-		s := newTestApp(t, counting(Tumbling(time.Hour)), 1, "in", "out")
+		s := newTestApp(t, counting(Tumbling(time.Hour, Grace(0))), 1, "in", "out")
 		s.numbered("in", 0, 10, 10)
 		s.processAll()
 		const changelog = "app-rows-changelog"
@@ -76,7 +76,7 @@ func TestMissingChangelog(t *testing.T) {
 		}
 		s.config.Engine = state.NewMemory() // local rows would refill the changelog
 		for range 2 {                       // the first start creates the topic again
-			err := s.upgrade(counting(Tumbling(time.Hour)))
+			err := s.upgrade(counting(Tumbling(time.Hour, Grace(0))))
 			if err == nil ||
 				!strings.Contains(err.Error(),
 					"app-rows-changelog-0: it was committed up to offset 10") {
@@ -103,14 +103,14 @@ func TestTopologyChanges(t *testing.T) {
 		before, after *Builder
 		err, warning  string
 	}{
-		"window size": {counting(Tumbling(time.Minute)), counting(Tumbling(time.Hour)),
+		"window size": {counting(Tumbling(time.Minute, Grace(0))), counting(Tumbling(time.Hour, Grace(0))),
 			"it now holds windows of 3600000 ms", ""},
-		"advance": {counting(Tumbling(time.Minute)), counting(Hopping(time.Minute, time.Second)),
+		"advance": {counting(Tumbling(time.Minute, Grace(0))), counting(Hopping(time.Minute, time.Second, Grace(0))),
 			"every 1000 ms", ""},
-		"offset": {counting(Tumbling(time.Minute)),
-			counting(Tumbling(time.Minute, Offset(time.Second))), "offset of 1000 ms", ""},
-		"kind":  {counting(Tumbling(time.Minute)), countingSessions(0), "it now holds sessions", ""},
-		"grace": {counting(Tumbling(time.Minute)), counting(Tumbling(time.Minute, Grace(time.Hour))), "", ""},
+		"offset": {counting(Tumbling(time.Minute, Grace(0))),
+			counting(Tumbling(time.Minute, Grace(0), Offset(time.Second))), "offset of 1000 ms", ""},
+		"kind":  {counting(Tumbling(time.Minute, Grace(0))), countingSessions(0), "it now holds sessions", ""},
+		"grace": {counting(Tumbling(time.Minute, Grace(0))), counting(Tumbling(time.Minute, Grace(time.Hour))), "", ""},
 		"value serde": {storing(serde.String, "k", serde.Int64, 1),
 			storing(serde.String, "k", serde.Float64, 1), "values are now encoded as float64", ""},
 		"custom serde": {storing(serde.String, "k", serde.Int64, 1), storing(serde.String, "k", custom, 1), "", ""},
@@ -257,7 +257,8 @@ func TestRemedyFitsTheStore(t *testing.T) {
 	}{
 		"table":       {table(serde.Int64), table(serde.SortedInt64), reload},
 		"table count": {tableCount(serde.Int64), tableCount(serde.SortedInt64), reload},
-		"windows":     {counting(Tumbling(time.Minute)), counting(Tumbling(time.Hour)), rename + "$"},
+		"windows": {counting(Tumbling(time.Minute, Grace(0))), counting(Tumbling(time.Hour, Grace(0))),
+			rename + "$"},
 		"totals":      {storingJSON(1), storingJSON("one"), rename + ".*Carry state"},
 		"repartition": {direct, storingJSON(1), "murmur2.*streams accept app.*" + rename},
 	} {

@@ -60,7 +60,7 @@ func TestEmitEarly(t *testing.T) {
 func TestEmitEarlyBeforeTheClose(t *testing.T) {
 	t.Parallel()
 	b := streams.NewBuilder()
-	counts := streams.CountSessions(textSource(b, "in").GroupByKey(), streams.Session(ms(100)))
+	counts := streams.CountSessions(textSource(b, "in").GroupByKey(), streams.Session(ms(100), streams.Grace(0)))
 	streams.SuppressUntilWindowCloses(counts, streams.EmitEarly(ms(10))).ToStream().To("out")
 	d := startDriver(t, b)
 	in := textInput(d, "in")

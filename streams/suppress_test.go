@@ -116,7 +116,7 @@ func TestDeletionAfterWindowCloses(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
 	count := func(topic string) Table[Windowed[string], int64] {
-		return CountWindows(stringSource(b, topic).GroupByKey(), Tumbling(millis(10)), Retention(time.Hour))
+		return CountWindows(stringSource(b, topic).GroupByKey(), Tumbling(millis(10), Grace(0)), Retention(time.Hour))
 	}
 	rights := LeftJoinTables(count("left"), SuppressUntilWindowCloses(count("right")),
 		func(_ int64, r Opt[int64]) int64 { return r.value })

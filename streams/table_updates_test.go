@@ -14,7 +14,7 @@ func TestUpdatesWithoutADecisionAreMerged(t *testing.T) {
 	b := NewBuilder()
 	grouped := stringSource(b, "in").Filter(always).GroupByKey()
 	grouped.Reduce(joinWithBar).Filter(always).ToStream().To("rows")
-	windows := ReduceWindows(grouped, Tumbling(time.Hour), joinWithBar)
+	windows := ReduceWindows(grouped, Tumbling(time.Hour, Grace(0)), joinWithBar)
 	windows.ToStream().To("windows")
 	SuppressUntilWindowCloses(windows).ToStream().Filter(func(Windowed[string], string) bool { return true })
 	s := newTestApp(t, b, 1, "in", "rows", "windows")

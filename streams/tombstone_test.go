@@ -118,7 +118,7 @@ func TestTombstoneDoesNotAdvanceTime(t *testing.T) {
 		} else {
 			in.WithTimestampExtractor(extract)
 		}
-		counts := CountWindows(in.GroupByKey(), Tumbling(10*time.Millisecond), EmitFinal())
+		counts := CountWindows(in.GroupByKey(), Tumbling(10*time.Millisecond, Grace(0)), EmitFinal())
 		Map(counts.ToStream().Filter(func(k Windowed[string], _ int64) bool { return k.Key == "k" }),
 			func(k Windowed[string], _ int64) (string, string) {
 				return k.Key, fmt.Sprint(k.Start.UnixMilli())

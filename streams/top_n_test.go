@@ -182,10 +182,11 @@ func TestTopNBuildErrors(t *testing.T) {
 		streams.TopN(textSource(b.UseJSON(), "in").GroupByKey().Count(), 0, all)
 	})
 	checkBuildError(t, "sessions differ", func(b *streams.Builder) {
-		streams.TopNWindows(streams.CountSessions(textSource(b, "in").GroupByKey(), streams.Session(time.Hour)), 1, all)
+		streams.TopNWindows(streams.CountSessions(textSource(b, "in").GroupByKey(),
+			streams.Session(time.Hour, streams.Grace(0))), 1, all)
 	})
 	checkBuildError(t, "use TopNWindows", func(b *streams.Builder) {
-		counts := streams.CountWindows(textSource(b, "in").GroupByKey(), streams.Tumbling(time.Hour))
+		counts := streams.CountWindows(textSource(b, "in").GroupByKey(), streams.Tumbling(time.Hour, streams.Grace(0)))
 		streams.TopN(counts, 1, func(_ windowKey, n int64) (string, int64) { return "", n })
 	})
 }

@@ -15,7 +15,7 @@ func TestTopValuesEmitsOnlyChanges(t *testing.T) {
 	b := streams.NewBuilder().UseJSON()
 	g := textSource(b, "in").GroupByKey()
 	streams.TopValues(g, 2, textLength).ToStream().To("all")
-	perWindow := streams.TopValuesWindows(g, streams.Tumbling(ms(3)), 1, textLength)
+	perWindow := streams.TopValuesWindows(g, streams.Tumbling(ms(3), streams.Grace(0)), 1, textLength)
 	streams.MapKeys(perWindow.ToStream(), keyAndStart).To("windows")
 	d := startDriver(t, b)
 	for at, value := range []string{"aa", "b", "c", "dd", "eee", "ff"} {

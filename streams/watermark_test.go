@@ -76,39 +76,39 @@ func (ta *testApp) startInstances(n int, owner func(partition int32) int) (all [
 var timeOrderedTopologies = map[string]func(*Builder){
 	"windows": func(b *Builder) {
 		grouped := rekeyedSource(b, "in").GroupByKey()
-		counts := CountWindows(grouped, Tumbling(10*time.Millisecond), EmitEach()).ToStream()
+		counts := CountWindows(grouped, Tumbling(10*time.Millisecond, Grace(0)), EmitEach()).ToStream()
 		Map(counts,
 			func(w Windowed[string], n int64) (string, int64) { return w.Key, n }).WithKeySerde(
 			serde.String).WithValueSerde(serde.Int64).To("out")
 	},
 	"final windows": func(b *Builder) {
 		grouped := rekeyedSource(b, "in").GroupByKey()
-		CountWindows(grouped, Tumbling(10*time.Millisecond), EmitFinal()).ToStream().To("out")
+		CountWindows(grouped, Tumbling(10*time.Millisecond, Grace(0)), EmitFinal()).ToStream().To("out")
 	},
 	"final sliding windows": func(b *Builder) {
 		grouped := rekeyedSource(b, "in").GroupByKey()
-		CountWindows(grouped, Sliding(10*time.Millisecond), EmitFinal()).ToStream().To("out")
+		CountWindows(grouped, Sliding(10*time.Millisecond, Grace(0)), EmitFinal()).ToStream().To("out")
 	},
 	"final sessions": func(b *Builder) {
 		grouped := rekeyedSource(b, "in").GroupByKey()
-		CountSessions(grouped, Session(3*time.Millisecond), EmitFinal()).ToStream().To("out")
+		CountSessions(grouped, Session(3*time.Millisecond, Grace(0)), EmitFinal()).ToStream().To("out")
 	},
 	"suppressed windows": func(b *Builder) {
 		grouped := rekeyedSource(b, "in").GroupByKey()
 		SuppressUntilWindowCloses(CountWindows(grouped,
-			Tumbling(10*time.Millisecond))).ToStream().To("out")
+			Tumbling(10*time.Millisecond, Grace(0)))).ToStream().To("out")
 	},
 	"windows of windows": func(b *Builder) {
 		grouped := rekeyedSource(b, "in").GroupByKey()
-		counts := CountWindows(grouped, Tumbling(10*time.Millisecond), EmitFinal())
+		counts := CountWindows(grouped, Tumbling(10*time.Millisecond, Grace(0)), EmitFinal())
 		all := Map(counts.ToStream(), func(w Windowed[string], n int64) (string, int64) { return "all", n })
 		sums := ReduceWindows(all.WithKeySerde(serde.String).WithValueSerde(serde.Int64).GroupByKey(),
-			Tumbling(50*time.Millisecond), func(a, b int64) int64 { return a + b }, EmitFinal())
+			Tumbling(50*time.Millisecond, Grace(0)), func(a, b int64) int64 { return a + b }, EmitFinal())
 		sums.ToStream().To("out")
 	},
 	"unmatched": func(b *Builder) {
 		left, right := rekeyedSource(b, "in"), rekeyedSource(b, "other")
-		LeftJoin(left, right, Within(2*time.Millisecond), func(l string, r Opt[string]) string {
+		LeftJoin(left, right, Within(2*time.Millisecond, Grace(0)), func(l string, r Opt[string]) string {
 			return l + fmt.Sprint(r.Get())
 		}).To("out")
 	},

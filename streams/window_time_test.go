@@ -204,7 +204,7 @@ func formatLines(topic string, records []record.Record) (lines []string) {
 func windowCounts(opts ...WindowAggregateOption) *Builder {
 	b := NewBuilder()
 	g := stringSource(b, "in").GroupByKey()
-	CountWindows(g, Tumbling(millis(10)), append(opts, Materialized("s"))...).ToStream().To("out")
+	CountWindows(g, Tumbling(millis(10), Grace(0)), append(opts, Materialized("s"))...).ToStream().To("out")
 	return b
 }
 
@@ -255,7 +255,7 @@ func TestGrace(t *testing.T) {
 	b := NewBuilder()
 	g := stringSource(b, "in").GroupByKey()
 	add := func(sum, next string) string { return sum + next }
-	ReduceWindows(g, Tumbling(millis(10)), add, EmitEach()).ToStream().To("strict")
+	ReduceWindows(g, Tumbling(millis(10), Grace(0)), add, EmitEach()).ToStream().To("strict")
 	ReduceWindows(g, Tumbling(millis(10), Grace(millis(5))), add, EmitEach(), Named("patient")).ToStream().To("patient")
 	s := newTestApp(t, b, 1, "in", "strict", "patient")
 	for _, input := range []string{"a=x@1", "b=x@14", "a=y@9", "b=x@15", "a=z@9"} {
@@ -278,8 +278,8 @@ func TestCountsDropNullValues(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
 	g := stringSource(b, "in").GroupByKey()
-	CountWindows(g, Tumbling(millis(10))).ToStream().To("out")
-	CountSessions(g, Session(millis(10))).ToStream().To("out")
+	CountWindows(g, Tumbling(millis(10), Grace(0))).ToStream().To("out")
+	CountSessions(g, Session(millis(10), Grace(0))).ToStream().To("out")
 	s := newTestApp(t, b, 1, "in", "out")
 	s.send("in", 0, parseRecord("a=x@1"))
 	s.send("in", 0, parseRecord("a=-@2"))
@@ -297,10 +297,10 @@ func TestWindowBuildErrors(t *testing.T) {
 	t.Parallel()
 	for want, build := range map[string]func(*Builder, GroupedStream[string, string]){
 		"windows of 0s: the size must be at least 1ms": func(_ *Builder, g GroupedStream[string, string]) {
-			CountWindows(g, Tumbling(0))
+			CountWindows(g, Tumbling(0, Grace(0)))
 		},
 		"windows of 1s every 2s: the advance must be at least 1ms": func(_ *Builder, g GroupedStream[string, string]) {
-			CountWindows(g, Hopping(time.Second, 2*time.Second))
+			CountWindows(g, Hopping(time.Second, 2*time.Second, Grace(0)))
 		},
 		"the grace period must not be negative": func(_ *Builder, g GroupedStream[string, string]) {
 			CountWindows(g, Tumbling(time.Second, Grace(-time.Second)))
@@ -308,55 +308,62 @@ func TestWindowBuildErrors(t *testing.T) {
 		"sliding windows of 0s: the time difference must be at least 1ms": func(
 			_ *Builder, g GroupedStream[string, string],
 		) {
-			CountWindows(g, Sliding(0))
+			CountWindows(g, Sliding(0, Grace(0)))
 		},
 		"sessions with a gap of 0s: the gap must be at least 1ms": func(
 			_ *Builder, g GroupedStream[string, string],
 		) {
-			CountSessions(g, Session(0))
+			CountSessions(g, Session(0, Grace(0)))
 		},
 		"cannot regroup a windowed table that is joined with a table derived from it": func(
 			_ *Builder, g GroupedStream[string, string],
 		) {
-			counts := CountWindows(g, Tumbling(time.Minute))
+			counts := CountWindows(g, Tumbling(time.Minute, Grace(0)))
 			sumTable(JoinTables(counts, counts, func(l, r int64) int64 { return l * r }))
 		},
 		"or joined after EmitFinal": func(_ *Builder, g GroupedStream[string, string]) {
-			minute := Tumbling(time.Minute)
+			minute := Tumbling(time.Minute, Grace(0))
 			other := CountWindows(g, minute, Named("other"))
 			sumTable(JoinTables(CountWindows(g, minute, EmitFinal()), other, func(l, r int64) int64 {
 				return l * r
 			}))
 		},
 		"cannot be read by an operator derived from the same table": func(_ *Builder, g GroupedStream[string, string]) {
-			counts := CountWindows(g, Tumbling(time.Minute), Retention(time.Hour))
+			counts := CountWindows(g, Tumbling(time.Minute, Grace(0)), Retention(time.Hour))
 			JoinTables(counts, SuppressUntilWindowCloses(counts), func(l, r int64) int64 { return l * r })
 		},
 		"or after a self-join": func(_ *Builder, g GroupedStream[string, string]) {
-			counts := CountWindows(g, Tumbling(time.Minute))
+			counts := CountWindows(g, Tumbling(time.Minute, Grace(0)))
 			suppressedTable := JoinTables(counts, counts, func(l, r int64) int64 { return l * r }).Suppress(time.Second)
-			other := CountWindows(g, Tumbling(time.Minute), Named("other"))
+			other := CountWindows(g, Tumbling(time.Minute, Grace(0)), Named("other"))
 			JoinTable(other.ToStream(), suppressedTable, func(l, r int64) int64 {
 				return l * r
 			})
 		},
 		"cannot join an EmitFinal table that is filtered": func(_ *Builder, g GroupedStream[string, string]) {
-			odd := CountWindows(g, Tumbling(time.Minute), EmitFinal()).Filter(func(_ Windowed[string], n int64) bool {
+			odd := CountWindows(g, Tumbling(time.Minute, Grace(0)),
+				EmitFinal()).Filter(func(_ Windowed[string], n int64) bool {
 				return n%2 == 1
 			})
-			other := CountWindows(g, Tumbling(time.Minute), Named("other"))
+			other := CountWindows(g, Tumbling(time.Minute, Grace(0)), Named("other"))
 			JoinTables(other, odd, func(l, r int64) int64 { return l * r })
 		},
 		"or has sessions": func(_ *Builder, g GroupedStream[string, string]) {
-			JoinTables(CountSessions(g, Session(time.Minute), EmitFinal()),
-				CountSessions(g, Session(time.Minute), Named("other")), func(l, r int64) int64 { return l * r })
+			JoinTables(CountSessions(g, Session(time.Minute, Grace(0)), EmitFinal()),
+				CountSessions(g, Session(time.Minute, Grace(0)), Named("other")), func(l,
+					r int64) int64 {
+					return l * r
+				})
 		},
 		"whose windows may have expired by then": func(_ *Builder, g GroupedStream[string, string]) {
-			JoinTables(SuppressUntilWindowCloses(CountWindows(g, Tumbling(time.Minute))),
-				CountWindows(g, Tumbling(time.Minute), Named("other")), func(l, r int64) int64 { return l * r })
+			JoinTables(SuppressUntilWindowCloses(CountWindows(g, Tumbling(time.Minute, Grace(0)))),
+				CountWindows(g, Tumbling(time.Minute, Grace(0)), Named("other")), func(l,
+					r int64) int64 {
+					return l * r
+				})
 		},
 		"SuppressUntilWindowCloses requires windows that are": func(_ *Builder, g GroupedStream[string, string]) {
-			perMinute := CountWindows(g, Tumbling(time.Minute)).ToStream()
+			perMinute := CountWindows(g, Tumbling(time.Minute, Grace(0))).ToStream()
 			SuppressUntilWindowCloses(perMinute.Repartition().ToTable())
 		},
 		"retention of store counts is 1m0s, but must be at least the time that its windows are open, 1m1s": func(
@@ -365,13 +372,14 @@ func TestWindowBuildErrors(t *testing.T) {
 			CountWindows(g, Tumbling(time.Minute, Grace(time.Second)), Materialized("counts"), Retention(time.Minute))
 		},
 		"cannot join a time-windowed table with a session table": func(_ *Builder, g GroupedStream[string, string]) {
-			LeftJoinTables(CountWindows(g, Tumbling(time.Minute)), CountSessions(g, Session(time.Minute)),
+			LeftJoinTables(CountWindows(g, Tumbling(time.Minute, Grace(0))),
+				CountSessions(g, Session(time.Minute, Grace(0))),
 				func(l int64, _ Opt[int64]) int64 { return l })
 		},
 		"cannot materialize a table derived from windowed tables as store negative": func(
 			_ *Builder, g GroupedStream[string, string],
 		) {
-			MapTable(CountWindows(g, Tumbling(time.Minute)), func(n int64) int64 { return -n },
+			MapTable(CountWindows(g, Tumbling(time.Minute, Grace(0))), func(n int64) int64 { return -n },
 				Materialized("negative"))
 		},
 	} {
@@ -389,8 +397,9 @@ func TestCountSessions(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
 	g := stringSource(b, "in").GroupByKey()
-	CountSessions(g, Session(millis(5))).ToStream().To("counts")
-	ReduceSessions(g, Session(millis(5)), func(sum, next string) string { return sum + next }).ToStream().To("texts")
+	CountSessions(g, Session(millis(5), Grace(0))).ToStream().To("counts")
+	ReduceSessions(g, Session(millis(5), Grace(0)),
+		func(sum, next string) string { return sum + next }).ToStream().To("texts")
 	s := newTestApp(t, b, 1, "in", "counts", "texts")
 	for _, r := range []record.Record{
 		{Value: []byte("a"), Timestamp: 10},
@@ -416,7 +425,7 @@ func TestCountSessions(t *testing.T) {
 func TestTimeWindowedSerde(t *testing.T) {
 	t.Parallel()
 	w := newWindowed("k", 60_000, 120_000)
-	s := TimeWindowedSerde(serde.String, Tumbling(time.Minute))
+	s := TimeWindowedSerde(serde.String, Tumbling(time.Minute, Grace(0)))
 	b, err := s.Append([]byte("x"), w)
 	if err != nil || hex.EncodeToString(b) != "786b000000000000ea60" {
 		t.Errorf("written as %x, %v", b, err)
@@ -435,7 +444,8 @@ func TestCatchUpWithinABatch(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
 	rekeyed := SelectKey(stringSource(b, "in"), func(string, string) string { return "all" })
-	CountWindows(rekeyed.GroupByKey(), Tumbling(10*time.Millisecond), Materialized("windows")).ToStream().To("out")
+	CountWindows(rekeyed.GroupByKey(), Tumbling(10*time.Millisecond, Grace(0)),
+		Materialized("windows")).ToStream().To("out")
 	s := newTestApp(t, b, 2, "in", "out")
 	const records = 10_000 // more than a task processes in one step
 	batch := record.NewBuilder(0)
@@ -471,7 +481,8 @@ func TestCatchUp(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
 	rekeyed := SelectKey(stringSource(b, "in"), func(string, string) string { return "all" })
-	CountWindows(rekeyed.GroupByKey(), Tumbling(10*time.Millisecond), Materialized("windows")).ToStream().To("out")
+	CountWindows(rekeyed.GroupByKey(), Tumbling(10*time.Millisecond, Grace(0)),
+		Materialized("windows")).ToStream().To("out")
 	s := newTestApp(t, b, 3, "in", "out")
 	const perPartition = 500
 	for p := range int32(2) { // the third partition stays empty
@@ -495,10 +506,10 @@ func TestHistoricalWindows(t *testing.T) {
 	t.Parallel()
 	for name, build := range map[string]func(GroupedStream[string, string]) Stream[Windowed[string], int64]{
 		"windows": func(g GroupedStream[string, string]) Stream[Windowed[string], int64] {
-			return CountWindows(g, Tumbling(time.Hour), Materialized("s")).ToStream()
+			return CountWindows(g, Tumbling(time.Hour, Grace(0)), Materialized("s")).ToStream()
 		},
 		"sessions": func(g GroupedStream[string, string]) Stream[Windowed[string], int64] {
-			return CountSessions(g, Session(time.Minute), Materialized("s")).ToStream()
+			return CountSessions(g, Session(time.Minute, Grace(0)), Materialized("s")).ToStream()
 		},
 	} {
 		b := NewBuilder()

@@ -9,16 +9,19 @@ import (
 )
 
 // Windows specifies the event-time windows of an aggregation. See Tumbling, Hopping, Months and
-// Sliding.
+// Sliding, which all require the option Grace.
 type Windows struct{ w window.Spec }
 
 // SessionWindows specifies sessions: runs of a key's records that are each within an inactivity gap
 // of the previous one. See Session.
 type SessionWindows struct{ w window.Sessions }
 
-// Grace sets how far records may be out of order, in event time. The default is zero.
+// Grace sets how far the records of a partition may be out of order, in event time. Build requires it
+// for all windows, sessions, joins of streams and deduplications. Choose 0 only if each partition is in
+// timestamp order, which two producers do not achieve even with one clock. For a join with a table and
+// for TimeToLive, it is optional.
 //
-// A window still accepts records for d after its end.
+// A window still accepts records for d after its end. That delays only results that wait for it to close.
 //
 // JoinTable and LeftJoinTable buffer each stream record until the watermarks of the stream and the
 // table are d past its timestamp, so that table updates may be out of order by d (KIP-923). They
@@ -68,7 +71,7 @@ func Hopping(size, advance time.Duration, opts ...FixedWindowOption) Windows {
 }
 
 // Session returns session windows. A session starts with a record and extends while the next record
-// is within gap.
+// is within gap. The option Grace is required.
 func Session(gap time.Duration, opts ...WindowOption) SessionWindows {
 	return SessionWindows{window.Session(gap, parseOptions(opts).Windows)}
 }
@@ -90,7 +93,7 @@ func Months(n int, opts ...MonthsOption) Windows {
 }
 
 // FirstMonth makes Months count its windows from that month of 1970. A fiscal year from April is
-// Months(12, FirstMonth(time.April)).
+// Months(12, FirstMonth(time.April), Grace(time.Hour)).
 func FirstMonth(month time.Month) MonthsOption {
 	return optionFunc(func(o *operator.Options) { o.Windows.FirstMonth = data.Some(month) })
 }

@@ -89,7 +89,7 @@ func TestFirstWindowWithOffset(t *testing.T) {
 	t.Parallel()
 	b := streams.NewBuilder()
 	counts := streams.CountWindows(textSource(b, "in").GroupByKey(),
-		streams.Tumbling(ms(10), streams.Offset(ms(3))), streams.EmitFinal())
+		streams.Tumbling(ms(10), streams.Grace(0), streams.Offset(ms(3))), streams.EmitFinal())
 	streams.Map(counts.ToStream(), func(w streams.Windowed[string], n int64) (string, string) {
 		return fmt.Sprint(w.Start.UnixMilli(), w.End.UnixMilli()), fmt.Sprint(n)
 	}).To("out")
@@ -105,6 +105,7 @@ func TestFirstWindowWithOffset(t *testing.T) {
 func TestAlignmentBuildErrors(t *testing.T) {
 	t.Parallel()
 	checkBuildError(t, "the time zone is nil", func(b *streams.Builder) {
-		streams.CountWindows(textSource(b, "in").GroupByKey(), streams.Tumbling(day, streams.InZone(nil)))
+		streams.CountWindows(textSource(b, "in").GroupByKey(),
+			streams.Tumbling(day, streams.Grace(0), streams.InZone(nil)))
 	})
 }

@@ -46,7 +46,7 @@ func TestMonths(t *testing.T) {
 			return ((year-1970)*12 + int(month-c.first) + 60*c.n) / c.n
 		}
 		offset := streams.Offset(time.Duration(c.offsetDays) * day)
-		months := streams.Months(c.n, streams.InZone(zone), streams.FirstMonth(c.first), offset)
+		months := streams.Months(c.n, streams.Grace(0), streams.InZone(zone), streams.FirstMonth(c.first), offset)
 		b := streams.NewBuilder()
 		streams.CountWindows(textSource(b, "in").GroupByKey(), months, streams.EmitFinal()).ToStream().To("out")
 		d := startDriver(t, b)
@@ -88,10 +88,10 @@ func TestMonths(t *testing.T) {
 func TestMonthsBuildErrors(t *testing.T) {
 	t.Parallel()
 	for want, months := range map[string]streams.Windows{
-		"from 1 to 1200":    streams.Months(0),
-		"not a month":       streams.Months(1, streams.FirstMonth(0)),
-		"less than 28 days": streams.Months(1, streams.Offset(30*day)),
-		"time zone is nil":  streams.Months(1, streams.InZone(nil)),
+		"from 1 to 1200":    streams.Months(0, streams.Grace(0)),
+		"not a month":       streams.Months(1, streams.Grace(0), streams.FirstMonth(0)),
+		"less than 28 days": streams.Months(1, streams.Grace(0), streams.Offset(30*day)),
+		"time zone is nil":  streams.Months(1, streams.Grace(0), streams.InZone(nil)),
 	} {
 		checkBuildError(t, want, func(b *streams.Builder) {
 			streams.CountWindows(textSource(b, "in").GroupByKey(), months)

@@ -74,7 +74,7 @@ func Visits(orders streams.Stream[string, Order]) streams.Table[streams.Windowed
 // UniqueOrders drops an order that is sent again within ten minutes.
 func UniqueOrders(orders streams.Stream[string, Order]) streams.Stream[string, Order] {
 	idOf := func(_ string, o Order) string { return o.ID }
-	return streams.Deduplicate(orders, idOf, 10*time.Minute, streams.Materialized("seen"))
+	return streams.Deduplicate(orders, idOf, 10*time.Minute, streams.Grace(Grace), streams.Materialized("seen"))
 }
 
 // Ranking has products with their numbers of orders, starting with the highest.

@@ -93,7 +93,8 @@ func departures(
 // flight without such a report appears once.
 func rain(byOrigin streams.Stream[string, flight], weather streams.Stream[string, report]) {
 	wet := weather.Filter(func(_ string, r report) bool { return r.Precipitation > 0 })
-	streams.LeftJoin(byOrigin, wet, streams.Within(time.Hour), newDeparture, streams.Named("rain")).To("rain")
+	anHour := streams.Within(time.Hour, streams.Grace(0)) // the input is sorted by time
+	streams.LeftJoin(byOrigin, wet, anHour, newDeparture, streams.Named("rain")).To("rain")
 }
 
 // delays sums up the departures of one carrier on one day.
@@ -108,7 +109,7 @@ type delays struct {
 // local calendar days, which last 23 or 25 hours when daylight saving time starts or ends.
 func dailyDelays(departures streams.Stream[string, departure], zone *time.Location) {
 	byCarrier := streams.GroupBy(departures, func(_ string, d departure) string { return d.Carrier })
-	days := streams.AggregateWindows(byCarrier, streams.Tumbling(24*time.Hour, streams.InZone(zone)),
+	days := streams.AggregateWindows(byCarrier, streams.Tumbling(24*time.Hour, streams.Grace(0), streams.InZone(zone)),
 		func() delays { return delays{} },
 		func(_ string, d departure, sum delays) delays {
 			sum.Flights++
@@ -134,7 +135,7 @@ type rotation struct {
 // rotations finds the series in which a plane left New York at most 12 hours after its previous
 // departure.
 func rotations(byPlane streams.GroupedStream[string, flight]) {
-	sessions := streams.CountSessions(byPlane, streams.Session(12*time.Hour),
+	sessions := streams.CountSessions(byPlane, streams.Session(12*time.Hour, streams.Grace(0)),
 		streams.Materialized("rotations"), streams.EmitFinal())
 	streams.Map(sessions.ToStream(), func(plane streams.Windowed[string], n int64) (string, rotation) {
 		first, last := plane.Start, plane.End

@@ -193,7 +193,7 @@ func TestOrders(t *testing.T) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 	stored := streamtest.Store(d, "seen",
-		streams.TimeWindowedSerde(serde.String, streams.Tumbling(retryWindow)), serde.Bool)
+		streams.TimeWindowedSerde(serde.String, streams.Tumbling(retryWindow, streams.Grace(0))), serde.Bool)
 	first := streams.Windowed[string]{Key: "order 1", Start: at(10).UTC(), End: at(70).UTC()}
 	if !stored[first] {
 		t.Errorf("the store has %v, without %v", stored, first)

@@ -40,7 +40,7 @@ func defineShop(window time.Duration, windowStore string) *streams.Builder {
 	totals := orders.GroupByKey().Count(streams.Materialized("totals"))
 	totals.ToStream().WithValueSerde(serde.JSON[int64]()).To("totals")
 	byProduct := streams.GroupBy(orders, func(_, product string) string { return product })
-	streams.CountWindows(byProduct, streams.Tumbling(window), streams.Materialized(windowStore))
+	streams.CountWindows(byProduct, streams.Tumbling(window, streams.Grace(0)), streams.Materialized(windowStore))
 	streams.Source(b, "visits", serde.String, serde.String).GroupByKey().Count(streams.Materialized("visitors"))
 	return b
 }

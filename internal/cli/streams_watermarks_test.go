@@ -22,7 +22,7 @@ func TestStreamsDescribeNamesTheStoreOfAnOperator(t *testing.T) {
 	name := "counting-" + topic
 	b := streams.NewBuilder()
 	grouped := streams.Source(b, topic, serde.String, serde.String).GroupByKey()
-	streams.CountWindows(grouped, streams.Tumbling(time.Minute), streams.Materialized("clicks"))
+	streams.CountWindows(grouped, streams.Tumbling(time.Minute, streams.Grace(0)), streams.Materialized("clicks"))
 	app := newQuietApp(t, s.env[1], b, streams.Config{ApplicationID: name})
 	ctx, stop := context.WithCancel(t.Context())
 	runErr := make(chan error, 1)
@@ -70,7 +70,7 @@ func TestStreamsDescribeNamesTheUpstreamApplication(t *testing.T) {
 	reader := "counting-" + topic
 	b = streams.NewBuilder()
 	grouped := streams.Source(b, copies, serde.String, serde.String).GroupByKey()
-	streams.CountWindows(grouped, streams.Tumbling(time.Minute))
+	streams.CountWindows(grouped, streams.Tumbling(time.Minute, streams.Grace(0)))
 	catchUp(reader, b)
 	defer remove(reader)
 

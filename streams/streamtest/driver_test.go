@@ -233,11 +233,12 @@ const recordsPerRead = 1000
 func BenchmarkWindows(b *testing.B) {
 	builder := streams.NewBuilder()
 	words := streams.Source(builder, "in", serde.String, serde.String).GroupByKey()
-	streams.CountWindows(words, streams.Tumbling(time.Minute), streams.Materialized("counts")).ToStream().To("out")
+	streams.CountWindows(words, streams.Tumbling(time.Minute, streams.Grace(0)),
+		streams.Materialized("counts")).ToStream().To("out")
 	d := streamtest.New(b, build(b, builder))
 	in := streamtest.Input(d, "in", serde.String, serde.String)
 	out := streamtest.Output(d, "out",
-		streams.TimeWindowedSerde(serde.String, streams.Tumbling(time.Minute)), serde.Int64)
+		streams.TimeWindowedSerde(serde.String, streams.Tumbling(time.Minute, streams.Grace(0))), serde.Int64)
 	keys := make([]string, 10*recordsPerRead)
 	for i := range keys {
 		keys[i] = strconv.Itoa(i)

@@ -38,7 +38,7 @@ func newSkippingLeftJoin(t *testing.T, engine state.Engine) (d *Driver, failures
 	left := streams.Source(b, "in", serde.String, serde.String)
 	right := streams.Source(b, "other", serde.String, serde.String)
 	leftValue := func(value string, _ streams.Opt[string]) string { return value }
-	streams.LeftJoin(left, right, streams.Within(time.Minute), leftValue).To("out")
+	streams.LeftJoin(left, right, streams.Within(time.Minute, streams.Grace(0)), leftValue).To("out")
 	topology, err := b.Build()
 	if err != nil {
 		t.Fatal(err)

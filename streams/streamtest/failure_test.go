@@ -26,7 +26,7 @@ func TestFailedSessionTombstoneHasKey(t *testing.T) {
 	t.Parallel()
 	b := streams.NewBuilder()
 	byKey := streams.Source(b, "in", serde.String, serde.String).GroupByKey()
-	counts := streams.CountSessions(byKey, streams.Session(time.Minute)).ToStream()
+	counts := streams.CountSessions(byKey, streams.Session(time.Minute, streams.Grace(0))).ToStream()
 	streams.Process(counts, func() streams.Processor[session, int64, string, string] { return tombstoneRejecter{} })
 	var keys []string
 	d := streamtest.New(t, build(t, b), streamtest.OnFailure(func(f streams.Failure) streams.FailureAction {

@@ -113,7 +113,8 @@ func build(topology, name string) (*streams.Topology, error) {
 	case "stream-join":
 		orders := streams.Source(b, in, serde.String, serde.String)
 		payments := streams.Source(b, with, serde.String, serde.String)
-		both := streams.Join(orders, payments, streams.Within(5*time.Second), func(order, payment string) string {
+		window := streams.Within(5*time.Second, streams.Grace(0))
+		both := streams.Join(orders, payments, window, func(order, payment string) string {
 			return order + " " + payment
 		})
 		both.To(out)

@@ -14,7 +14,9 @@ func TestCacheBytesMetric(t *testing.T) {
 	for name, add := range map[string]func(textStream){
 		"table":    func(s textStream) { s.GroupByKey().Count() },
 		"expiring": func(s textStream) { s.GroupByKey().Count(streams.TimeToLive(time.Hour)) },
-		"windows":  func(s textStream) { streams.CountWindows(s.GroupByKey(), streams.Tumbling(time.Hour)) },
+		"windows": func(s textStream) {
+			streams.CountWindows(s.GroupByKey(), streams.Tumbling(time.Hour, streams.Grace(0)))
+		},
 		"versions": func(s textStream) { s.ToTable(streams.Versioned(time.Hour)) },
 		"suppress": func(s textStream) { s.ToTable().Suppress(time.Hour) },
 	} {

@@ -18,7 +18,7 @@ func TestWatermarkDoesNotOvertakeCachedUpdates(t *testing.T) {
 	t.Parallel()
 	const minutes = 30
 	b := streams.NewBuilder().UseJSON()
-	counts := streams.CountWindows(byKey(textSource(b, "in")), streams.Tumbling(time.Minute))
+	counts := streams.CountWindows(byKey(textSource(b, "in")), streams.Tumbling(time.Minute, streams.Grace(0)))
 	oneGroup := func(_ string, n int64) (string, int64) { return "all", n }
 	top := streams.SuppressUntilWindowCloses(streams.TopNWindows(counts, 1, oneGroup, streams.Materialized("top")))
 	format := func(w streams.Windowed[string], _ []streams.KeyValue[string, int64]) (string, string) {

@@ -57,7 +57,8 @@ func TestChangedZoneIsRejected(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			countMonths := func(in loopInput, zone *time.Location) *generatedStream {
-				counts := streams.CountWindows(in.stream().GroupByKey(), streams.Months(1, streams.InZone(zone)))
+				counts := streams.CountWindows(in.stream().GroupByKey(),
+					streams.Months(1, streams.Grace(0), streams.InZone(zone)))
 				return &generatedStream{Stream: in.windowStream(counts)}
 			}
 			in := newLoopInput(1, 0)

@@ -69,11 +69,11 @@ func TestFutureWindowDoesNotBlockThePurge(t *testing.T) {
 	type counts = streams.Table[streams.Windowed[string], int64]
 	for kind, count := range map[string]func(textStream) counts{
 		"windows": func(s textStream) counts {
-			windows := streams.Tumbling(time.Minute)
+			windows := streams.Tumbling(time.Minute, streams.Grace(0))
 			return streams.CountWindows(byKey(s), windows, streams.Materialized("n"), streams.EmitFinal())
 		},
 		"sessions": func(s textStream) counts {
-			sessions := streams.Session(time.Minute)
+			sessions := streams.Session(time.Minute, streams.Grace(0))
 			return streams.CountSessions(byKey(s), sessions, streams.Materialized("n"), streams.EmitFinal())
 		},
 	} {
@@ -116,7 +116,8 @@ func TestFutureWindowDoesNotBlockThePurge(t *testing.T) {
 func TestTooManyFutureWindowsForAPurgeAreLogged(t *testing.T) {
 	t.Parallel()
 	b := streams.NewBuilder()
-	streams.CountWindows(byKey(textSource(b, "in")), streams.Tumbling(time.Minute), streams.Materialized("n"))
+	streams.CountWindows(byKey(textSource(b, "in")), streams.Tumbling(time.Minute, streams.Grace(0)),
+		streams.Materialized("n"))
 	config := textConfig()
 	log := captureLog(&config)
 	r := newTextRun(t, 1)

@@ -83,7 +83,7 @@ func TestWindowsAroundUnusualClockChanges(t *testing.T) {
 func expectDefinedWindows(t *testing.T, zone *time.Location, change time.Time, size, advance time.Duration) {
 	describe := func(start, end time.Time) string { return fmt.Sprint(start.In(zone), " to ", end.In(zone)) }
 	b := streams.NewBuilder()
-	windows := streams.Hopping(size, advance, streams.InZone(zone))
+	windows := streams.Hopping(size, advance, streams.Grace(0), streams.InZone(zone))
 	counts := streams.CountWindows(byKey(textSource(b, "in")), windows, streams.EmitFinal())
 	got := make(map[string]int64)
 	counts.ToStream().ForEach(func(w streams.Windowed[string], n int64) { got[describe(w.Start, w.End)] += n })
@@ -132,7 +132,7 @@ func TestResultOfLongDayIsNotLate(t *testing.T) {
 			t.Fatal(err)
 		}
 		b := streams.NewBuilder()
-		days := streams.Tumbling(24*time.Hour, streams.InZone(zone))
+		days := streams.Tumbling(24*time.Hour, streams.Grace(0), streams.InZone(zone))
 		counts := streams.CountWindows(byKey(textSource(b, "in")), days, streams.EmitFinal())
 		keys := streams.Map(counts.ToStream(), func(w streams.Windowed[string], _ int64) (string, string) {
 			return w.Key, w.Key

@@ -38,7 +38,7 @@ func TestReaderOfLateRecordsLosesNothing(t *testing.T) {
 	r := newTextRun(t, 1)
 	b := streams.NewBuilder()
 	grouped := textSource(b, "other").GroupByKey()
-	grouped.Late(streams.CountWindows(grouped, streams.Tumbling(time.Minute))).To("in")
+	grouped.Late(streams.CountWindows(grouped, streams.Tumbling(time.Minute, streams.Grace(0)))).To("in")
 	first := r.startApplication("first", 1, buildPlan(t, b))
 	second := r.startApplication(application, 1, finalCountsPlan(t, byKey))
 	for _, m := range []int{30, 30, 1, 2, 3, 4} {

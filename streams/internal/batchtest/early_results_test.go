@@ -16,7 +16,7 @@ import (
 func TestEarlyResultsOfBacklog(t *testing.T) {
 	t.Parallel()
 	type groupedStream = streams.GroupedStream[string, int64]
-	windows := streams.Tumbling(millis(60))
+	windows := streams.Tumbling(millis(60), streams.Grace(0))
 	count := func(in groupedStream) windowedTable { return streams.CountWindows(in, windows) }
 	for name, operator := range map[string]func(in groupedStream) windowedTable{
 		"direct": count,
@@ -63,7 +63,7 @@ func earlyEvery(minutes time.Duration) []streams.SuppressWindowsOption {
 
 func earlyCounts(interval time.Duration) *streams.Builder {
 	b := streams.NewBuilder()
-	hourly := streams.CountWindows(byKey(textSource(b, "in")), streams.Tumbling(time.Hour))
+	hourly := streams.CountWindows(byKey(textSource(b, "in")), streams.Tumbling(time.Hour, streams.Grace(0)))
 	format := func(w streams.Windowed[string], n int64) (string, string) { return w.Key, fmt.Sprint(n) }
 	streams.Map(streams.SuppressUntilWindowCloses(hourly, earlyEvery(interval)...).ToStream(), format).To("out")
 	return b
@@ -105,7 +105,7 @@ func TestRemovedEmitEarlyKeepsDeletions(t *testing.T) {
 	t.Parallel()
 	rare := func(interval time.Duration) *streams.Builder {
 		b := streams.NewBuilder()
-		hourly := streams.CountWindows(byKey(textSource(b, "in")), streams.Tumbling(time.Hour))
+		hourly := streams.CountWindows(byKey(textSource(b, "in")), streams.Tumbling(time.Hour, streams.Grace(0)))
 		hourly = hourly.Filter(func(_ streams.Windowed[string], n int64) bool { return n < 3 })
 		updates := streams.SuppressUntilWindowCloses(hourly, earlyEvery(interval)...).ToStream()
 		updates.To("out")

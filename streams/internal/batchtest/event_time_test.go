@@ -60,11 +60,14 @@ func TestJoinOfBacklogWithOneRepartitionedSide(t *testing.T) {
 	t.Parallel()
 	concat := func(l, r string) string { return l + r }
 	for name, join := range map[string]func(l, r textStream) textStream{
-		"streams": func(l, r textStream) textStream { return streams.Join(l, r, streams.Within(time.Minute), concat) },
+		"streams": func(l, r textStream) textStream {
+			return streams.Join(l, r, streams.Within(time.Minute, streams.Grace(0)), concat)
+		},
 		"left": func(l, r textStream) textStream {
-			return streams.LeftJoin(l, r, streams.Within(time.Minute), func(l string, r streams.Opt[string]) string {
-				return l + r.String()
-			})
+			return streams.LeftJoin(l, r, streams.Within(time.Minute, streams.Grace(0)),
+				func(l string, r streams.Opt[string]) string {
+					return l + r.String()
+				})
 		},
 		"table": func(l, r textStream) textStream { return streams.JoinTable(l, r.ToTable(), concat) },
 	} {
@@ -96,7 +99,8 @@ func finalCountsPlan(t *testing.T, group func(textStream) streams.GroupedStream[
 }
 
 func writeFinalCounts(grouped streams.GroupedStream[string, string]) {
-	counts := streams.CountWindows(grouped, streams.Tumbling(time.Minute), streams.EmitFinal(), streams.Named("final"))
+	counts := streams.CountWindows(grouped, streams.Tumbling(time.Minute, streams.Grace(0)), streams.EmitFinal(),
+		streams.Named("final"))
 	format := func(w streams.Windowed[string], n int64) (string, string) { return w.Key, fmt.Sprint(w.Key, ":", n) }
 	streams.Map(counts.ToStream(), format).To("out")
 }
@@ -173,7 +177,7 @@ func TestRunToEndLeavesTheNextDayOpen(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	days := streams.Tumbling(24*time.Hour, streams.InZone(berlin))
+	days := streams.Tumbling(24*time.Hour, streams.Grace(0), streams.InZone(berlin))
 	for _, suppress := range []bool{false, true} {
 		b := streams.NewBuilder()
 		var counts streams.Table[streams.Windowed[string], int64]
@@ -243,7 +247,8 @@ func TestWaitingCopyDoesNotBlockItsSource(t *testing.T) {
 	t.Parallel()
 	b := streams.NewBuilder()
 	in := streams.Source(b, "in", serde.String, serde.Int64)
-	streams.Join(in, streams.SelectKey(in, func(string, int64) string { return "k0" }), streams.Within(0),
+	streams.Join(in, streams.SelectKey(in, func(string, int64) string { return "k0" }),
+		streams.Within(0, streams.Grace(0)),
 		pair).To("out")
 	r := &generatedRun{generator: &generator{topics: []string{"in", "out"}}, t: t, cluster: memory.New()}
 	r.start(generatedPartitions, buildPlan(t, b), taskrunner.Config{

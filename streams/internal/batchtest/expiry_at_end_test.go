@@ -11,7 +11,7 @@ import (
 func TestRunToEndDeletesExpiredRowsBehindADelay(t *testing.T) {
 	t.Parallel()
 	leftJoin := func(in, other textStream) textStream {
-		return streams.LeftJoin(in, other, streams.Within(time.Hour), keepWord)
+		return streams.LeftJoin(in, other, streams.Within(time.Hour, streams.Grace(0)), keepWord)
 	}
 	for name, delay := range map[string]func(in, other textStream) textStream{
 		"none":            func(in, _ textStream) textStream { return in },
@@ -68,14 +68,16 @@ func TestRunToEndDeletesExpiredRowsBehindFinalWindows(t *testing.T) {
 		return func(s textStream) counts { return streams.CountWindows(byKey(s), windows, streams.EmitFinal()) }
 	}
 	for name, count := range map[string]func(textStream) counts{
-		"days":       final(streams.Tumbling(24 * time.Hour)),
-		"zoned days": final(streams.Tumbling(24*time.Hour, streams.InZone(time.FixedZone("east", 3600)))),
-		"months":     final(streams.Months(1, streams.Grace(time.Hour))),
+		"days": final(streams.Tumbling(24*time.Hour, streams.Grace(0))),
+		"zoned days": final(streams.Tumbling(24*time.Hour, streams.Grace(0),
+			streams.InZone(time.FixedZone("east", 3600)))),
+		"months": final(streams.Months(1, streams.Grace(time.Hour))),
 		"sessions": func(s textStream) counts {
-			return streams.CountSessions(byKey(s), streams.Session(time.Hour), streams.EmitFinal())
+			return streams.CountSessions(byKey(s), streams.Session(time.Hour, streams.Grace(0)), streams.EmitFinal())
 		},
 		"suppressed": func(s textStream) counts {
-			return streams.SuppressUntilWindowCloses(streams.CountWindows(byKey(s), streams.Months(1)))
+			return streams.SuppressUntilWindowCloses(streams.CountWindows(byKey(s),
+				streams.Months(1, streams.Grace(0))))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

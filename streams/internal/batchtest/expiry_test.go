@@ -82,7 +82,7 @@ func TestLookupsOfExpiredWindows(t *testing.T) {
 	for _, isLive := range []bool{true, false} {
 		in := newLoopInput(1, 400)
 		updates := in.stream(0, 1, 3)
-		windows := streams.Tumbling(size * time.Millisecond)
+		windows := streams.Tumbling(size*time.Millisecond, streams.Grace(0))
 		retained := streams.Retention(retention * time.Millisecond)
 		table := streams.ReduceWindows(updates.GroupByKey(), windows, sum, retained)
 		boundsOf := func(at int64) (start, end int64) {
@@ -109,7 +109,7 @@ func TestLookupsOfExpiredWindows(t *testing.T) {
 // With one window, the clocks never reach the end of a retention, so nothing is deleted.
 func TestLookupsOfExpiredDerivedWindows(t *testing.T) {
 	t.Parallel()
-	windows := streams.Tumbling(50 * time.Millisecond)
+	windows := streams.Tumbling(50*time.Millisecond, streams.Grace(0))
 	for name, derived := range map[string]func(windowedTable) windowedTable{
 		"top rows": func(counts windowedTable) windowedTable {
 			rank := func(key string, n int64) (string, int64) { return key, n }
@@ -195,7 +195,8 @@ func TestBuildRejectsResultsThatDependOnDeletions(t *testing.T) {
 			t.Suppress(time.Second).ToStream().GroupByKey().Count()
 		}, variedInput},
 		"table of a stream-stream join": {func(in loopInput, t generatedTable) {
-			joined := streams.Join(t.ToStream(), in.stream().Stream, streams.Within(time.Second), pair)
+			joined := streams.Join(t.ToStream(), in.stream().Stream, streams.Within(time.Second, streams.Grace(0)),
+				pair)
 			lookUp(in.stream(), generatedTable{Table: joined.ToTable()})
 		}, accepted},
 		"updates of groups look up a table": {func(in loopInput, t generatedTable) {
@@ -223,9 +224,9 @@ func TestRecordsThatMissExpiredStateAreCounted(t *testing.T) {
 		"aggregate": {func(s stream) stream {
 			return s.GroupByKey().Count(streams.TimeToLive(30 * ms)).ToStream()
 		}, loopKeys},
-		"duplicate": {func(s stream) stream { return s.DeduplicateByKey(30 * ms) }, loopKeys / 2},
+		"duplicate": {func(s stream) stream { return s.DeduplicateByKey(30*ms, streams.Grace(0)) }, loopKeys / 2},
 		"join partner": {func(s stream) stream {
-			return streams.Join(s, s.Repartition(), streams.Within(30*ms), pair)
+			return streams.Join(s, s.Repartition(), streams.Within(30*ms, streams.Grace(0)), pair)
 		}, 2 * loopKeys},
 		"version": {func(s stream) stream {
 			versions := s.Filter(func(_ string, v int64) bool { return timeOf(v)%10 == 0 })

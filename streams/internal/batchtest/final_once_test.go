@@ -40,9 +40,9 @@ func finalOperators() map[string]func(in, other textStream) {
 	}
 	for name, w := range map[string]streams.Windows{
 		"tumbling": streams.Tumbling(size, streams.Grace(time.Minute)),
-		"hopping":  streams.Hopping(size, size/2),
-		"sliding":  streams.Sliding(size),
-		"zoned":    streams.Tumbling(time.Hour, streams.InZone(time.UTC)),
+		"hopping":  streams.Hopping(size, size/2, streams.Grace(0)),
+		"sliding":  streams.Sliding(size, streams.Grace(0)),
+		"zoned":    streams.Tumbling(time.Hour, streams.Grace(0), streams.InZone(time.UTC)),
 	} {
 		all[name] = func(in, _ textStream) {
 			writeWindows(streams.CountWindows(byKey(in), w, store, streams.EmitFinal()))
@@ -69,15 +69,16 @@ func finalOperators() map[string]func(in, other textStream) {
 		}
 	}
 	all["sessions"] = func(in, _ textStream) {
-		writeWindows(streams.CountSessions(byKey(in), streams.Session(size), store, streams.EmitFinal()))
+		writeWindows(streams.CountSessions(byKey(in), streams.Session(size, streams.Grace(0)), store,
+			streams.EmitFinal()))
 	}
 	all["sessions suppressed"] = func(in, _ textStream) {
-		counts := streams.CountSessions(byKey(in), streams.Session(size), store)
+		counts := streams.CountSessions(byKey(in), streams.Session(size, streams.Grace(0)), store)
 		writeWindows(streams.SuppressUntilWindowCloses(counts, suppression))
 	}
 	all["left join"] = func(in, other textStream) {
 		left := func(v string, _ streams.Opt[string]) string { return v }
-		streams.LeftJoin(in, other, streams.Within(size), left, store).To("out")
+		streams.LeftJoin(in, other, streams.Within(size, streams.Grace(0)), left, store).To("out")
 	}
 	all["outer join"] = func(in, other textStream) {
 		first := func(l, r streams.Opt[string]) string {
@@ -85,7 +86,7 @@ func finalOperators() map[string]func(in, other textStream) {
 			right, _ := r.Get()
 			return cmp.Or(left, right)
 		}
-		streams.OuterJoin(in, other, streams.Within(size), first, store).To("out")
+		streams.OuterJoin(in, other, streams.Within(size, streams.Grace(0)), first, store).To("out")
 	}
 	return all
 }

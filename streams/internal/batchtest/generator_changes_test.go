@@ -64,6 +64,6 @@ func (g *generator) changedTable() generatedTable {
 
 func (g *generator) deduplicate(s *generatedStream) *generatedStream {
 	within := 1 + g.Int64N(15)
-	once := s.DeduplicateByKey(g.duration(within), g.name())
+	once := s.DeduplicateByKey(g.duration(within), streams.Grace(0), g.name())
 	return derive(once, batchDeduplicate(s.want, within), fmt.Sprintf("deduplicate[%d]", within), s)
 }

@@ -133,7 +133,7 @@ func (g *generator) pairWithPrevious(depth int) *generatedStream {
 	case 1:
 		s = g.uniqueStream(depth)
 		idOf := func(_ string, v int64) int64 { return v }
-		s = derive(streams.Deduplicate(s.Stream, idOf, time.Hour, g.name()), s.want, "deduplicate", s)
+		s = derive(streams.Deduplicate(s.Stream, idOf, time.Hour, streams.Grace(0), g.name()), s.want, "deduplicate", s)
 	default:
 		a, b := g.interleavedStreams(depth)
 		s = derive(a.Merge(b.Stream), slices.Concat(a.want, b.want), "merge", a, b)

@@ -53,7 +53,7 @@ func writeWindowKeys(t streams.Table[streams.Windowed[string], int64]) {
 func TestUpdatesHaveTheHeadersOfTheLastRecord(t *testing.T) {
 	t.Parallel()
 	const merged, each = "a:trace=2 b c:trace=4", "a:trace=1 a:trace=2 b b:trace=3 c:trace=4"
-	hours := streams.Tumbling(time.Hour)
+	hours := streams.Tumbling(time.Hour, streams.Grace(0))
 	stored := func(in textStream) streams.Table[string, string] { return in.ToTable(streams.Materialized("rows")) }
 	sameKey := func(key, value string) (string, string) { return key, value }
 	for name, c := range map[string]struct {
@@ -87,13 +87,14 @@ func TestUpdatesHaveTheHeadersOfTheLastRecord(t *testing.T) {
 			writeWindowKeys(streams.SuppressUntilWindowCloses(streams.CountWindows(byKey(in), hours)))
 		}},
 		"sliding windows": {want: merged, add: func(in textStream) {
-			writeWindowKeys(streams.CountWindows(byKey(in), streams.Sliding(time.Hour)))
+			writeWindowKeys(streams.CountWindows(byKey(in), streams.Sliding(time.Hour, streams.Grace(0))))
 		}},
 		"sessions": {want: merged, add: func(in textStream) {
-			writeWindowKeys(streams.CountSessions(byKey(in), streams.Session(time.Hour)))
+			writeWindowKeys(streams.CountSessions(byKey(in), streams.Session(time.Hour, streams.Grace(0))))
 		}},
 		"each session": {want: each, add: func(in textStream) {
-			writeWindowKeys(streams.CountSessions(byKey(in), streams.Session(time.Hour), streams.EmitEach()))
+			writeWindowKeys(streams.CountSessions(byKey(in), streams.Session(time.Hour, streams.Grace(0)),
+				streams.EmitEach()))
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {

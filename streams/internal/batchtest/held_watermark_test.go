@@ -84,8 +84,9 @@ func TestSuppressedWindowIncludesReleasedRecords(t *testing.T) {
 	t.Parallel()
 	b := streams.NewBuilder()
 	left := func(v string, _ streams.Opt[string]) string { return v }
-	held := streams.LeftJoin(textSource(b, "in"), textSource(b, "other"), streams.Within(time.Minute), left)
-	counts := streams.CountWindows(byKey(held), streams.Tumbling(10*time.Minute))
+	held := streams.LeftJoin(textSource(b, "in"), textSource(b, "other"), streams.Within(time.Minute, streams.Grace(0)),
+		left)
+	counts := streams.CountWindows(byKey(held), streams.Tumbling(10*time.Minute, streams.Grace(0)))
 	final := streams.SuppressUntilWindowCloses(counts).ToStream()
 	format := func(w streams.Windowed[string], n int64) (string, string) { return w.Key, fmt.Sprint(n) }
 	streams.Map(final, format).WithKeySerde(serde.String).WithValueSerde(serde.String).To("out")

@@ -91,7 +91,7 @@ func TestInternalJSONKeepsInvalidUTF8(t *testing.T) {
 		},
 		"deduplicate": {
 			add: func(_ *streams.Builder, s stream) stream {
-				return streams.SelectKey(s, valueOf).WithKeySerde(text).DeduplicateByKey(time.Hour)
+				return streams.SelectKey(s, valueOf).WithKeySerde(text).DeduplicateByKey(time.Hour, streams.Grace(0))
 			},
 			want: unchanged,
 		},

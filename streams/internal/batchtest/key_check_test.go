@@ -34,7 +34,7 @@ func TestKeyInTwoPartitions(t *testing.T) {
 func TestShortWindowedKeyIsMisplaced(t *testing.T) {
 	t.Parallel()
 	b := streams.NewBuilder()
-	keys := streams.TimeWindowedSerde(serde.String, streams.Tumbling(time.Minute))
+	keys := streams.TimeWindowedSerde(serde.String, streams.Tumbling(time.Minute, streams.Grace(0)))
 	in := streams.Source(b, "in", keys, serde.String)
 	other := streams.Source(b, "other", keys, serde.String)
 	concat := func(left, right string) string { return left + right }
@@ -187,7 +187,7 @@ func TestKeyFromATimerIsRepartitioned(t *testing.T) {
 			return streams.JoinTable(fired, other.ToTable(), concat)
 		},
 		"streams": func(fired, other textStream) textStream {
-			return streams.Join(fired, other, streams.Within(2*time.Hour), concat)
+			return streams.Join(fired, other, streams.Within(2*time.Hour, streams.Grace(0)), concat)
 		},
 		"queried table": func(fired, other textStream) textStream {
 			return streams.JoinTables(fired.ToTable(streams.Materialized("rows")), other.ToTable(), concat).ToStream()

@@ -152,7 +152,8 @@ func TestSourceWithoutPartitions(t *testing.T) {
 func TestRecordNextToAClosedSessionIsCounted(t *testing.T) {
 	t.Parallel()
 	b := streams.NewBuilder()
-	sessions := streams.CountSessions(byKey(textSource(b, "in")), streams.Session(5*time.Minute), streams.EmitFinal())
+	sessions := streams.CountSessions(byKey(textSource(b, "in")), streams.Session(5*time.Minute, streams.Grace(0)),
+		streams.EmitFinal())
 	sessions.ToStream().ForEach(func(streams.Windowed[string], int64) {})
 	r := newTextRun(t, 1)
 	r.start(1, buildPlan(t, b), textConfig())
@@ -201,7 +202,7 @@ func TestChainOfJoinsWithOtherPartitionCounts(t *testing.T) {
 	}
 	first := func(v, _ string) string { return v }
 	other := rekey(streams.Source(b, "wide", serde.String, serde.String))
-	joined := streams.Join(rekey(textSource(b, "in")), other, streams.Within(time.Minute), first)
+	joined := streams.Join(rekey(textSource(b, "in")), other, streams.Within(time.Minute, streams.Grace(0)), first)
 	rows := rekey(joined.WithValueSerde(serde.String)).GroupByKey().Reduce(first)
 	streams.JoinTable(rekey(textSource(b, "other")), rows, first).To("out")
 	r := newTextRun(t, 2)
@@ -244,7 +245,8 @@ func TestInterruptedRestore(t *testing.T) {
 func TestAtLeastOnceLosesNoFirstRecord(t *testing.T) {
 	t.Parallel()
 	b := streams.NewBuilder()
-	textSource(b, "in").DeduplicateByKey(time.Hour).ToTable(streams.Materialized("rows")).ToStream().To("out")
+	textSource(b, "in").DeduplicateByKey(time.Hour,
+		streams.Grace(0)).ToTable(streams.Materialized("rows")).ToStream().To("out")
 	plan := buildPlan(t, b)
 	for steps := int32(1); steps < 40; steps++ {
 		r := newTextRun(t, 1)
@@ -290,7 +292,8 @@ func TestTimersWaitForHeldRecords(t *testing.T) {
 	timers := streams.NewTimers("reminders", serde.String)
 	supplier := func() streams.Processor[string, string, string, string] { return &reminder{timers: timers} }
 	left := func(v string, _ streams.Opt[string]) string { return v }
-	held := streams.LeftJoin(textSource(b, "in"), textSource(b, "other"), streams.Within(30*time.Minute), left)
+	held := streams.LeftJoin(textSource(b, "in"), textSource(b, "other"),
+		streams.Within(30*time.Minute, streams.Grace(0)), left)
 	streams.Process(held, supplier, streams.WithStores(timers)).To("out")
 	r := newTextRun(t, 1)
 	r.start(1, buildPlan(t, b), textConfig())

@@ -96,7 +96,7 @@ func flightsPerWindow(in loopInput) *generatedStream {
 	const size = 100
 	airports := in.table(0)
 	flights := in.rekey(lookUp(in.rekey(in.lookUpTwice(airports)), airports, in.name()))
-	windows := streams.Tumbling(size * time.Millisecond)
+	windows := streams.Tumbling(size*time.Millisecond, streams.Grace(0))
 	totals := streams.ReduceWindows(flights.GroupByKey(), windows, sum, streams.EmitFinal())
 	var want []event
 	for window, total := range batchHopping(flights.want, size, size) {
@@ -157,7 +157,7 @@ func uniquePaymentsWithGrace(in loopInput) *generatedStream {
 	payments := in.stream(2, 5)
 	in.input = append(in.input, in.input[len(in.input)-1]) // a duplicate
 	idOf := func(_ string, v int64) int64 { return v }
-	payments.Stream = streams.Deduplicate(payments.Stream, idOf, time.Hour)
+	payments.Stream = streams.Deduplicate(payments.Stream, idOf, time.Hour, streams.Grace(0))
 	return lookUpWithGrace(in.rekey(lookUpWithGrace(payments)))
 }
 

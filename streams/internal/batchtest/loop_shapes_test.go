@@ -76,7 +76,7 @@ func loopShapesByRemedy() map[string]map[string]loopShape {
 				return inProcessor(directBranch(s, isFixed).Merge(byPayee(s)), "folds")
 			},
 			"self-join before a lookup": func(s, other valueStream, isFixed bool) valueStream {
-				window := streams.Within(20 * time.Millisecond)
+				window := streams.Within(20*time.Millisecond, streams.Grace(0))
 				pairs := streams.Join(directBranch(s, isFixed), byPayee(s), window, pair, streams.Named("pairs"))
 				return enrich(pairs, other.ToTable())
 			},

@@ -27,7 +27,7 @@ func longName(i int) streams.Option {
 // addWindowedSums gives the sub-topology of s the given number of windowed aggregations.
 func addWindowedSums(s *generatedStream, count int) {
 	for i := range count {
-		streams.ReduceWindows(s.GroupByKey(), streams.Tumbling(time.Second), sum, longName(i))
+		streams.ReduceWindows(s.GroupByKey(), streams.Tumbling(time.Second, streams.Grace(0)), sum, longName(i))
 	}
 }
 
@@ -87,7 +87,7 @@ func TestRemovedOperatorsLeaveRoom(t *testing.T) {
 		s := in.stream(0)
 		for n := range 40 {
 			name := streams.Materialized(fmt.Sprint("sums", version, "-", n))
-			streams.ReduceWindows(s.GroupByKey(), streams.Tumbling(time.Second), sum, name)
+			streams.ReduceWindows(s.GroupByKey(), streams.Tumbling(time.Second, streams.Grace(0)), sum, name)
 		}
 		return in, s
 	}
@@ -154,7 +154,7 @@ func TestRemovedOperatorsLeaveRoomForExtras(t *testing.T) {
 		s := in.stream()
 		for n := range windows {
 			name := fmt.Sprint("sums-of-a-version-with-", windows, "-windows-", n)
-			seconds := streams.Tumbling(time.Second)
+			seconds := streams.Tumbling(time.Second, streams.Grace(0))
 			streams.ReduceWindows(s.GroupByKey(), seconds, sum, streams.Named(name), streams.Materialized(name))
 		}
 		return in, s
@@ -227,7 +227,7 @@ func TestFullMetadataKeepsTheLastExtractedTime(t *testing.T) {
 	b := streams.NewBuilder()
 	in := textSource(b, "in").WithTimestampExtractor(minuteInValue)
 	for i := range 25 {
-		streams.CountWindows(byKey(in), streams.Tumbling(time.Minute), longName(i))
+		streams.CountWindows(byKey(in), streams.Tumbling(time.Minute, streams.Grace(0)), longName(i))
 	}
 	writeFinalCounts(byKey(in))
 	r.start(1, buildPlan(t, b), textConfig())

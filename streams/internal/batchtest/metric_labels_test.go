@@ -15,7 +15,8 @@ import (
 func TestMetricsNameStoresAndTopics(t *testing.T) {
 	t.Parallel()
 	b := streams.NewBuilder()
-	streams.CountWindows(byKey(textSource(b, "in")), streams.Tumbling(time.Minute), streams.Materialized("clicks"))
+	streams.CountWindows(byKey(textSource(b, "in")), streams.Tumbling(time.Minute, streams.Grace(0)),
+		streams.Materialized("clicks"))
 	streams.Source(b, "other", serde.String, serde.Int64).To("out")
 	streams.SourcePattern(b, "day-.*", serde.String, serde.Int64).To("out")
 	config := textConfig()

@@ -12,7 +12,7 @@ import (
 func TestRunToEndLeavesTheNextMonthOfATopOpen(t *testing.T) {
 	t.Parallel()
 	b := streams.NewBuilder().UseJSON()
-	counts := streams.CountWindows(byKey(textSource(b, "in")), streams.Months(1))
+	counts := streams.CountWindows(byKey(textSource(b, "in")), streams.Months(1, streams.Grace(0)))
 	top := streams.SuppressUntilWindowCloses(streams.TopNWindows(counts, 1, sameRow))
 	format := func(w streams.Windowed[string], rows []streams.KeyValue[string, int64]) (string, string) {
 		return w.Key, fmt.Sprint(w.Start.UTC().Month(), ":", rows[0].Value)

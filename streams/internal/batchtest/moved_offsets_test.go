@@ -30,17 +30,19 @@ func TestRunToEndAfterClocksWereLost(t *testing.T) {
 		"window":               func(in, _ textStream) { writeFinalCounts(byKey(in)) },
 		"repartitioned window": func(in, _ textStream) { writeFinalCounts(byValue(in)) },
 		"session": func(in, _ textStream) {
-			writeCounts(streams.CountSessions(byKey(in), streams.Session(time.Minute), streams.EmitFinal()))
+			writeCounts(streams.CountSessions(byKey(in), streams.Session(time.Minute, streams.Grace(0)),
+				streams.EmitFinal()))
 		},
 		"sliding window": func(in, _ textStream) {
-			writeCounts(streams.CountWindows(byKey(in), streams.Sliding(time.Minute), streams.EmitFinal()))
+			writeCounts(streams.CountWindows(byKey(in), streams.Sliding(time.Minute, streams.Grace(0)),
+				streams.EmitFinal()))
 		},
 		"suppression": func(in, _ textStream) {
-			counts := streams.CountWindows(byKey(in), streams.Tumbling(time.Minute))
+			counts := streams.CountWindows(byKey(in), streams.Tumbling(time.Minute, streams.Grace(0)))
 			writeCounts(streams.SuppressUntilWindowCloses(counts))
 		},
 		"left join": func(in, other textStream) {
-			streams.LeftJoin(in, other, streams.Within(time.Minute), countOne).To("out")
+			streams.LeftJoin(in, other, streams.Within(time.Minute, streams.Grace(0)), countOne).To("out")
 		},
 		"join with grace": func(in, other textStream) {
 			table := other.ToTable(streams.Versioned(time.Hour))

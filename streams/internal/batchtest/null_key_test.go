@@ -20,13 +20,15 @@ func TestRepartitionKeepsNullKeys(t *testing.T) {
 			return streams.LeftJoinTable(s, textSource(b, "other").ToTable(), left)
 		},
 		"stream": func(b *streams.Builder, s textStream) textStream {
-			return streams.LeftJoin(s, textSource(b, "other"), streams.Within(time.Minute), left)
+			return streams.LeftJoin(s, textSource(b, "other"), streams.Within(time.Minute, streams.Grace(0)), left)
 		},
 		"global table": func(b *streams.Builder, s textStream) textStream {
 			table := streams.GlobalTableSource(b, "other", serde.String, serde.String)
 			return streams.LeftJoinGlobal(s, table, valueOf, left)
 		},
-		"deduplication": func(_ *streams.Builder, s textStream) textStream { return s.DeduplicateByKey(time.Hour) },
+		"deduplication": func(_ *streams.Builder, s textStream) textStream {
+			return s.DeduplicateByKey(time.Hour, streams.Grace(0))
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

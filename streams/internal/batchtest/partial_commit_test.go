@@ -139,7 +139,8 @@ func divergingReplays() []crashCase {
 		{
 			name: "sessions",
 			topology: func(in, _ textStream) textStream {
-				return byWindowEnd(streams.ReduceSessions(byKey(in), streams.Session(time.Hour), appendText))
+				return byWindowEnd(streams.ReduceSessions(byKey(in), streams.Session(time.Hour, streams.Grace(0)),
+					appendText))
 			},
 			committed:   "a=x@0",
 			interrupted: "a=y@1",
@@ -201,7 +202,7 @@ func replaysOnNewerState() []crashCase {
 		},
 		{
 			name:        "deduplication", // KAFKA-12508
-			topology:    func(in, _ textStream) textStream { return in.DeduplicateByKey(time.Hour) },
+			topology:    func(in, _ textStream) textStream { return in.DeduplicateByKey(time.Hour, streams.Grace(0)) },
 			interrupted: "a=x@1",
 			want:        "a=x",
 		},
@@ -241,7 +242,7 @@ func replaysOnNewerState() []crashCase {
 
 // delayedResults returns cases in which a store keeps a result until it is due.
 func delayedResults() []crashCase {
-	windows := streams.Tumbling(10 * time.Minute)
+	windows := streams.Tumbling(10*time.Minute, streams.Grace(0))
 	return []crashCase{
 		{
 			name: "final windows",
@@ -288,7 +289,7 @@ func delayedResults() []crashCase {
 			name: "left join",
 			topology: func(in, other textStream) textStream {
 				keepLeft := func(word string, _ streams.Opt[string]) string { return word }
-				return streams.LeftJoin(in, other, streams.Within(time.Minute), keepLeft)
+				return streams.LeftJoin(in, other, streams.Within(time.Minute, streams.Grace(0)), keepLeft)
 			},
 			committed:   "a=a@0",
 			interrupted: "b=b@5",

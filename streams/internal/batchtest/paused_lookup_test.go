@@ -31,7 +31,7 @@ func lookUpAfterTwoTopics(stream, rows textStream) (joined, ended textStream) {
 
 func lookUpWindows(stream, rows textStream) (joined, ended textStream) {
 	type window = streams.Windowed[string]
-	windows := streams.Tumbling(30 * time.Minute)
+	windows := streams.Tumbling(30*time.Minute, streams.Grace(0))
 	counts := streams.CountWindows(byKey(rows), windows, streams.EmitFinal())
 	inFirstWindow := func(key, _ string) window { return window{Key: key, Start: minute(0), End: minute(30)} }
 	keyed := streams.SelectKey(stream, inFirstWindow).WithKeySerde(streams.TimeWindowedSerde(serde.String, windows))
@@ -146,7 +146,8 @@ func TestPausedDelayedStreamFollowsAnExpiringTable(t *testing.T) {
 	t.Parallel()
 	r := newTextRun(t, 1)
 	b := streams.NewBuilder()
-	counts := streams.CountWindows(byKey(textSource(b, "in")), streams.Tumbling(time.Minute), streams.EmitFinal())
+	counts := streams.CountWindows(byKey(textSource(b, "in")), streams.Tumbling(time.Minute, streams.Grace(0)),
+		streams.EmitFinal())
 	toWord := func(w streams.Windowed[string], _ int64) (string, string) { return w.Key, w.Key }
 	table, _ := expiringRows(textSource(b, "other"))
 	streams.JoinTable(streams.Map(counts.ToStream(), toWord), table, keepRow).To("out")
@@ -169,13 +170,14 @@ func TestActiveDelayedStreamDoesNotFollowAnExpiringTable(t *testing.T) {
 	nothing := func(s textStream) textStream { return s.Filter(func(_, _ string) bool { return false }) }
 	for name, delay := range map[string]func(in, other textStream) textStream{
 		"left join": func(in, _ textStream) textStream {
-			return streams.LeftJoin(in, nothing(in), streams.Within(2*time.Minute), keepWord)
+			return streams.LeftJoin(in, nothing(in), streams.Within(2*time.Minute, streams.Grace(0)), keepWord)
 		},
 		"grace": func(in, other textStream) textStream {
 			return streams.LeftJoinTable(in, other.ToTable(streams.Versioned(time.Hour)), keepWord, grace)
 		},
 		"final": func(in, _ textStream) textStream {
-			counts := streams.CountWindows(byKey(in), streams.Tumbling(time.Minute), streams.EmitFinal())
+			counts := streams.CountWindows(byKey(in), streams.Tumbling(time.Minute, streams.Grace(0)),
+				streams.EmitFinal())
 			toWord := func(w streams.Windowed[string], _ int64) (string, string) { return w.Key, w.Key }
 			return streams.Map(counts.ToStream(), toWord)
 		},

@@ -40,10 +40,12 @@ func TestInitReadsATableOfALaterSource(t *testing.T) {
 			return countInInit(s, updates.ToTable().Suppress(time.Millisecond), count)
 		},
 		"windows": func(s, updates valueStream, count *int) valueStream {
-			return countInInit(s, streams.CountWindows(updates.GroupByKey(), streams.Tumbling(time.Hour)), count)
+			return countInInit(s,
+				streams.CountWindows(updates.GroupByKey(), streams.Tumbling(time.Hour, streams.Grace(0))), count)
 		},
 		"sessions": func(s, updates valueStream, count *int) valueStream {
-			return countInInit(s, streams.ReduceSessions(updates.GroupByKey(), streams.Session(time.Hour), sum), count)
+			return countInInit(s,
+				streams.ReduceSessions(updates.GroupByKey(), streams.Session(time.Hour, streams.Grace(0)), sum), count)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

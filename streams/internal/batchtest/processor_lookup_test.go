@@ -35,7 +35,7 @@ func getVersion(rows textStream) (streams.ProcessOption, func(*textContext, stri
 }
 
 func fetchWindow(rows textStream) (streams.ProcessOption, func(*textContext, string) (bool, error)) {
-	table := streams.CountWindows(rows.GroupByKey(), streams.Tumbling(time.Hour))
+	table := streams.CountWindows(rows.GroupByKey(), streams.Tumbling(time.Hour, streams.Grace(0)))
 	return streams.WithStores(table), func(c *textContext, key string) (bool, error) {
 		for _, err := range streams.FetchWindows(table.Open(c), key, minute(0), minute(1)) {
 			return err == nil, err
@@ -100,7 +100,7 @@ func TestProcessorLooksUpKeyOfAnotherPartition(t *testing.T) {
 	t.Parallel()
 	rekey := func(s textStream) textStream { return streams.MapKeys(s, nextKey) }
 	deduplicate := func(s textStream) textStream {
-		return streams.Deduplicate(s, func(key, _ string) string { return "id" + key }, time.Hour)
+		return streams.Deduplicate(s, func(key, _ string) string { return "id" + key }, time.Hour, streams.Grace(0))
 	}
 	unchanged := func(s textStream) textStream { return s }
 	for name, c := range map[string]struct {

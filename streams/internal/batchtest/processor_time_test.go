@@ -45,7 +45,7 @@ func remind(s textStream, name string, opts ...streams.ProcessOption) textStream
 
 // dailyKeys emits each key of s once at the end of each day.
 func dailyKeys(s textStream) textStream {
-	counts := streams.CountWindows(byKey(s), streams.Tumbling(24*time.Hour), streams.EmitFinal())
+	counts := streams.CountWindows(byKey(s), streams.Tumbling(24*time.Hour, streams.Grace(0)), streams.EmitFinal())
 	return streams.Map(counts.ToStream(), func(w streams.Windowed[string], _ int64) (string, string) {
 		return w.Key, w.Key
 	})

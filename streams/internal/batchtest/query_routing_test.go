@@ -105,7 +105,8 @@ func storesBehindOperators() map[string]queriedStore {
 		"deduplicated": {
 			add: func(b *streams.Builder) {
 				id := func(key, _ string) string { return "id" + key }
-				saveRows(sameKey, streams.Deduplicate(textSource(b, "in"), id, time.Hour).Repartition())
+				saveRows(sameKey,
+					streams.Deduplicate(textSource(b, "in"), id, time.Hour, streams.Grace(0)).Repartition())
 			},
 			isRouted: true,
 		},
@@ -133,7 +134,8 @@ func storesBehindOperators() map[string]queriedStore {
 		"join of rekeyed streams": {
 			add: func(b *streams.Builder) {
 				rekeyed := streams.MapKeys(textSource(b, "in"), nextKey)
-				saveRows(sameKey, streams.Join(rekeyed, textSource(b, "other"), streams.Within(time.Hour), first))
+				saveRows(sameKey,
+					streams.Join(rekeyed, textSource(b, "other"), streams.Within(time.Hour, streams.Grace(0)), first))
 			},
 			isRouted: true,
 		},

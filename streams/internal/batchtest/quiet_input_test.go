@@ -83,7 +83,7 @@ func TestQuietPartitionDelaysOnlyWhatNeedsTheWatermark(t *testing.T) {
 	for name, add := range map[string]func(in, other textStream){
 		"aggregation": func(in, _ textStream) { byValue(in).Reduce(first, store).ToStream().To("out") },
 		"window updates": func(in, _ textStream) {
-			writeWindows(streams.CountWindows(byValue(in), streams.Tumbling(time.Second), store))
+			writeWindows(streams.CountWindows(byValue(in), streams.Tumbling(time.Second, streams.Grace(0)), store))
 		},
 		"lookup": func(in, other textStream) {
 			streams.JoinTable(in.Repartition(streams.Named("moved")), other.ToTable(rows), first).To("out")
@@ -93,7 +93,7 @@ func TestQuietPartitionDelaysOnlyWhatNeedsTheWatermark(t *testing.T) {
 		},
 		"matched left join": func(in, other textStream) {
 			left := func(v string, _ streams.Opt[string]) string { return v }
-			streams.LeftJoin(other, in, streams.Within(time.Minute), left, store).To("out")
+			streams.LeftJoin(other, in, streams.Within(time.Minute, streams.Grace(0)), left, store).To("out")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

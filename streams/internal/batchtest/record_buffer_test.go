@@ -54,7 +54,7 @@ func TestJoinWithGraceDoesNotWaitForItself(t *testing.T) {
 	queries := textSource(b, "other")
 	keepLeft := func(word string, _ streams.Opt[string]) string { return word }
 	updates := textSource(b, "in").ToTable(streams.TimeToLive(time.Hour)).ToStream()
-	rows := streams.LeftJoin(updates, queries, streams.Within(time.Second), keepLeft)
+	rows := streams.LeftJoin(updates, queries, streams.Within(time.Second, streams.Grace(0)), keepLeft)
 	streams.LeftJoinTable(queries, rows.ToTable(streams.Versioned(time.Hour)), keepLeft, streams.Grace(0)).To("out")
 	r.start(1, buildPlan(t, b), textConfig())
 	r.putRange("in", 0, 9, "a")

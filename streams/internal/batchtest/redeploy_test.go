@@ -55,7 +55,7 @@ func TestLateOfSelfJoinShiftsNoNames(t *testing.T) {
 	storesWith := func(lateCalls int) (names []string) {
 		in := newLoopInput(1, 0)
 		s := in.stream().Stream
-		joined := streams.Join(s, s, streams.Within(time.Second), pair)
+		joined := streams.Join(s, s, streams.Within(time.Second, streams.Grace(0)), pair)
 		for range lateCalls {
 			s.Late(joined)
 		}

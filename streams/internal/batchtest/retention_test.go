@@ -65,7 +65,8 @@ func (in loopInput) finalsOf(t windowedTable, s *generatedStream) *generatedStre
 func (in loopInput) delay(s *generatedStream) *generatedStream {
 	none := filterStream(in.stream(9), func(int64) bool { return false })
 	unchanged := func(v int64, _ streams.Opt[int64]) int64 { return v }
-	joined := streams.LeftJoin(s.Stream, none.Stream, streams.Within(millis(longDelay)), unchanged, in.name())
+	joined := streams.LeftJoin(s.Stream, none.Stream, streams.Within(millis(longDelay), streams.Grace(0)), unchanged,
+		in.name())
 	return derive(joined, s.want, "delay", s)
 }
 
@@ -95,7 +96,7 @@ func readersOfWindows() map[string]func(loopInput) *generatedStream {
 		},
 		"delayed records look up sessions": func(in loopInput) *generatedStream {
 			s := in.stream(0) // each record is a session
-			t := streams.ReduceSessions(s.GroupByKey(), streams.Session(millis(5)), sum)
+			t := streams.ReduceSessions(s.GroupByKey(), streams.Session(millis(5), streams.Grace(0)), sum)
 			rows := batchSessions(s.want, 5)
 			boundsOf := func(at int64) (start, end int64) { return at - at%10, at - at%10 }
 			rowOf := func(key string, at int64) int64 { return rows[windowID{key, at - at%10}] }

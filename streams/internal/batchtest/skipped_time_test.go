@@ -46,7 +46,8 @@ func TestTimeOfRecordsThatASerdeSkips(t *testing.T) {
 			if c.extracts {
 				in.WithTimestampExtractor(func(_, _ string) time.Time { return minute(1) })
 			}
-			counts := streams.CountWindows(byKey(in), streams.Tumbling(time.Minute), streams.EmitFinal())
+			counts := streams.CountWindows(byKey(in), streams.Tumbling(time.Minute, streams.Grace(0)),
+				streams.EmitFinal())
 			format := func(w streams.Windowed[string], n int64) (string, string) { return w.Key, fmt.Sprint("a:", n) }
 			streams.Map(counts.ToStream(), format).To("out")
 			config := textConfig()

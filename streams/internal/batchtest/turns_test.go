@@ -64,7 +64,8 @@ func lookUp(s *generatedStream, t generatedTable, opts ...streams.JoinTableOptio
 }
 
 func joinWithin(l, r *generatedStream, ms int64) *generatedStream {
-	joined := streams.Join(l.Stream, r.Stream, streams.Within(time.Duration(ms)*time.Millisecond), pair)
+	joined := streams.Join(l.Stream, r.Stream, streams.Within(time.Duration(ms)*time.Millisecond, streams.Grace(0)),
+		pair)
 	return derive(joined, batchJoin(l.want, r.want, ms, ms, false, false), "join", l, r)
 }
 
@@ -308,7 +309,7 @@ func lookUpWindow(
 func (g *generator) lookUpWindowsTwice(
 	s, updates *generatedStream, size int64, opts ...streams.WindowAggregateOption,
 ) *generatedStream {
-	windows := streams.Tumbling(g.duration(size))
+	windows := streams.Tumbling(g.duration(size), streams.Grace(0))
 	t := streams.ReduceWindows(updates.GroupByKey(), windows, sum, append(opts, g.name())...)
 	keys := streams.TimeWindowedSerde(serde.String, windows)
 	boundsOf := func(at int64) (start, end int64) { return at - at%size, at - at%size + size }
@@ -322,7 +323,7 @@ func (g *generator) lookUpWindowsTwice(
 // lookUpClosedWindowsTwice is like lookUpWindowsTwice for a table that shows only closed windows. Records
 // with an even hash of their time look up the previous window, and the others find nothing in their own.
 func (g *generator) lookUpClosedWindowsTwice(s, updates *generatedStream, size int64) *generatedStream {
-	windows := streams.Tumbling(g.duration(size))
+	windows := streams.Tumbling(g.duration(size), streams.Grace(0))
 	sums := streams.ReduceWindows(updates.GroupByKey(), windows, sum, streams.Retention(g.duration(3*size)), g.name())
 	t := streams.SuppressUntilWindowCloses(sums, g.name())
 	keys := streams.TimeWindowedSerde(serde.String, windows)
@@ -347,7 +348,7 @@ func (g *generator) lookUpClosedWindowsTwice(s, updates *generatedStream, size i
 func lookUpFinalSlidingWindowsTwice(in loopInput) *generatedStream {
 	const size = 100
 	updates := in.stream(0, 5)
-	windows := streams.Sliding(size * time.Millisecond)
+	windows := streams.Sliding(size*time.Millisecond, streams.Grace(0))
 	t := streams.ReduceWindows(updates.GroupByKey(), windows, sum, streams.EmitFinal())
 	keys := streams.TimeWindowedSerde(serde.String, windows)
 	boundsOf := func(at int64) (start, end int64) {
@@ -366,7 +367,8 @@ func lookUpFinalSlidingWindowsTwice(in loopInput) *generatedStream {
 func (in loopInput) lookUpSessionsTwice(opts ...streams.WindowAggregateOption) *generatedStream {
 	const gap = 100
 	updates := in.stream(0)
-	t := streams.ReduceSessions(updates.GroupByKey(), streams.Session(gap*time.Millisecond), sum, opts...)
+	t := streams.ReduceSessions(updates.GroupByKey(), streams.Session(gap*time.Millisecond, streams.Grace(0)), sum,
+		opts...)
 	keys := streams.SessionWindowedSerde(serde.String)
 	boundsOf := func(at int64) (start, end int64) { return at - at%10, at - at%10 }
 	rowOf := func(key string, at int64) int64 {

@@ -81,7 +81,8 @@ func TestRetryOfWindowClosedByAnotherTask(t *testing.T) {
 	const failures = 12 // the driver makes ten attempts without a backoff
 	var calls atomic.Int32
 	b := streams.NewBuilder()
-	counts := streams.CountWindows(byValue(textSource(b, "in")), streams.Tumbling(time.Minute), streams.EmitFinal())
+	counts := streams.CountWindows(byValue(textSource(b, "in")), streams.Tumbling(time.Minute, streams.Grace(0)),
+		streams.EmitFinal())
 	keys := streams.Map(counts.ToStream(), func(w streams.Windowed[string], _ int64) (string, string) {
 		return w.Key, w.Key
 	})

@@ -82,7 +82,7 @@ func TestBatch(t *testing.T) {
 		if !maps.Equal(got, counts) {
 			t.Errorf("seed %d: counts are %v, want %v", seed, got, counts)
 		}
-		keys := streams.TimeWindowedSerde(serde.String, streams.Tumbling(time.Minute))
+		keys := streams.TimeWindowedSerde(serde.String, streams.Tumbling(time.Minute, streams.Grace(0)))
 		if got := windowed(streamtest.Latest(streamtest.Output(d, "minutes", keys,
 			serde.Int64))); !maps.Equal(got, minutes) {
 			t.Errorf("seed %d: counts of minutes are %v, want %v", seed, got, minutes)

@@ -76,9 +76,12 @@ func deduplicate(
 ) *Stream {
 	b := s.b
 	within := data.Milliseconds(interval)
-	grace := data.Milliseconds(o.Windows.Grace.Value)
+	grace, errMsg := o.Windows.RequireGrace("a deduplication")
 	if within < 0 || grace < 0 {
-		b.AddError("the interval and the grace period of a deduplication must not be negative")
+		errMsg = "the interval and the grace period of a deduplication must not be negative"
+	}
+	if errMsg != "" {
+		b.AddError("%s", errMsg)
 	}
 	n := op.AddMainNode()
 	n.LendRecords()

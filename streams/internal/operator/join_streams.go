@@ -21,7 +21,7 @@ type JoinWindows struct {
 // Between implements streams.Between.
 func Between(before, after time.Duration, o *Options) JoinWindows {
 	w := JoinWindows{before: data.Milliseconds(before), after: data.Milliseconds(after)}
-	w.grace, w.err = o.Windows.Validate()
+	w.grace, w.err = o.Windows.RequireGrace("Within or Between")
 	if w.before+w.after < 0 {
 		w.err = "join window is empty: from " + before.String() + " before to " + after.String() + " after"
 	}

@@ -14,7 +14,7 @@ const maxMonths = 1200
 // Months implements streams.Months.
 func Months(n int, o Options) Spec {
 	w := Spec{Size: dayMillis, advance: dayMillis}
-	w.Grace, w.Err = o.Validate()
+	w.Grace, w.Err = o.RequireGrace("Months")
 	first := time.January
 	if o.FirstMonth.OK {
 		first = o.FirstMonth.Value

@@ -34,7 +34,11 @@ type Sessions struct {
 // Hopping implements streams.Hopping.
 func Hopping(size, advance time.Duration, o Options) Spec {
 	w := Spec{Size: data.Milliseconds(size), advance: data.Milliseconds(advance)}
-	w.Grace, w.Err = o.Validate()
+	function := "Hopping"
+	if size == advance {
+		function = "Tumbling"
+	}
+	w.Grace, w.Err = o.RequireGrace(function)
 	switch {
 	case w.Size <= 0:
 		w.Err = "windows of " + size.String() + ": the size must be at least 1ms"
@@ -50,7 +54,7 @@ func Hopping(size, advance time.Duration, o Options) Spec {
 // Session implements streams.Session.
 func Session(gap time.Duration, o Options) Sessions {
 	s := Sessions{Gap: data.Milliseconds(gap)}
-	s.Grace, s.Err = o.Validate()
+	s.Grace, s.Err = o.RequireGrace("Session")
 	if s.Gap <= 0 {
 		s.Err = "sessions with a gap of " + gap.String() + ": the gap must be at least 1ms"
 	}
@@ -65,7 +69,17 @@ type Options struct {
 	FirstMonth data.Opt[time.Month]
 }
 
-// Validate returns the grace period of windows, and a message if their options are invalid.
+// RequireGrace is like Validate for the named function of package streams, whose caller must choose a
+// grace period. Any default would lose the records of some producers, or delay the results of all.
+func (o Options) RequireGrace(function string) (grace moldau.Timestamp, errMsg string) {
+	if !o.Grace.OK {
+		return 0, function + " needs to know how far records may be out of order: add an option such as " +
+			"streams.Grace(time.Minute), or streams.Grace(0) if each partition is in timestamp order"
+	}
+	return o.Validate()
+}
+
+// Validate returns the grace period, and a message if the options are invalid.
 func (o Options) Validate() (grace moldau.Timestamp, errMsg string) {
 	switch {
 	case o.Grace.Value < 0:
@@ -79,7 +93,7 @@ func (o Options) Validate() (grace moldau.Timestamp, errMsg string) {
 // Sliding implements streams.Sliding.
 func Sliding(difference time.Duration, o Options) Spec {
 	w := Spec{Size: data.Milliseconds(difference)}
-	w.Grace, w.Err = o.Validate()
+	w.Grace, w.Err = o.RequireGrace("Sliding")
 	if w.Size <= 0 {
 		w.Err = "sliding windows of " + difference.String() + ": the time difference must be at least 1ms"
 	}

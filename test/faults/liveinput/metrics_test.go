@@ -9,7 +9,7 @@ import (
 
 func TestLateCountAfterBoundedRun(t *testing.T) {
 	h := newHarness(t, 1)
-	app := h.newApp(countValues(streams.Tumbling(time.Minute), streams.EmitFinal()))
+	app := h.newApp(countValues(streams.Tumbling(time.Minute, streams.Grace(0)), streams.EmitFinal()))
 	// The first run closes the window, so the record of the second one is late.
 	for _, want := range []float64{0, 1} {
 		h.send(h.record("left", 0, 0, "k", "v"))

@@ -80,7 +80,8 @@ func TestManyPartitions(t *testing.T) {
 	h.send(records...)
 	h.must(h.runToEnd(func(b *streams.Builder) {
 		byValue := streams.SelectKey(source(b, "wide"), valueOf).Repartition(streams.Partitions(4))
-		writeCounts(streams.CountWindows(byValue.GroupByKey(), streams.Tumbling(time.Minute), streams.EmitFinal()))
+		writeCounts(streams.CountWindows(byValue.GroupByKey(), streams.Tumbling(time.Minute, streams.Grace(0)),
+			streams.EmitFinal()))
 	}))
 	h.awaitTotal(minutes * partitions)
 }
@@ -136,8 +137,8 @@ func TestRepeatedRuns(t *testing.T) {
 	}
 	grace := streams.Grace(time.Hour)
 	topologies := map[string]func(*streams.Builder){
-		"updates": countValues(streams.Tumbling(time.Hour)),
-		"final":   countValues(streams.Tumbling(time.Hour), streams.EmitFinal()),
+		"updates": countValues(streams.Tumbling(time.Hour, streams.Grace(0))),
+		"final":   countValues(streams.Tumbling(time.Hour, streams.Grace(0)), streams.EmitFinal()),
 		"sessions": func(b *streams.Builder) {
 			byValue := streams.GroupBy(source(b, "left"), valueOf)
 			writeCounts(streams.CountSessions(byValue, streams.Session(30*time.Minute, grace), streams.EmitFinal()))
@@ -194,7 +195,7 @@ func TestFilterDoesNotStopTime(t *testing.T) {
 	h.start(func(b *streams.Builder) {
 		errors := source(b, "left").Filter(func(_, value string) bool { return value == "error" })
 		byValue := streams.GroupBy(errors, valueOf)
-		writeCounts(streams.CountWindows(byValue, streams.Tumbling(time.Minute), streams.EmitFinal()))
+		writeCounts(streams.CountWindows(byValue, streams.Tumbling(time.Minute, streams.Grace(0)), streams.EmitFinal()))
 	})
 	h.awaitTotal(1)
 }

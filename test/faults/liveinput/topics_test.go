@@ -13,7 +13,7 @@ import (
 func TestPurgeWhenIdle(t *testing.T) {
 	const topic = "app-counts-repartition"
 	h := newHarness(t, 1)
-	h.start(countValues(streams.Tumbling(time.Hour), streams.Materialized("counts")))
+	h.start(countValues(streams.Tumbling(time.Hour, streams.Grace(0)), streams.Materialized("counts")))
 	records := make([]*kgo.Record, 10_000)
 	for n := range records {
 		records[n] = h.record("left", 0, 0, "", "a")

@@ -23,7 +23,7 @@ import (
 func countMinutes(address, state, from, to string) error {
 	b := streams.NewBuilder()
 	words := streams.GroupBy(streams.Source(b, from, serde.String, serde.String), func(_, w string) string { return w })
-	streams.CountWindows(words, streams.Tumbling(time.Minute), streams.Materialized("minutes"),
+	streams.CountWindows(words, streams.Tumbling(time.Minute, streams.Grace(0)), streams.Materialized("minutes"),
 		streams.EmitFinal()).ToStream().To(to)
 	topology, err := b.Build()
 	if err != nil {

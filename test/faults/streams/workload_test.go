@@ -38,7 +38,8 @@ func (ts topics) topology() (*streams.Topology, error) {
 	marks := streams.Source(b, ts.marks, serde.String, serde.String)
 	// built before the join, so that every pair finds its line in the table
 	table := lines.ToTable(streams.Materialized("lines"))
-	pairs := streams.Join(lines, marks, streams.Within(lateMax), joinValues, streams.Materialized("pairs"))
+	pairs := streams.Join(lines, marks, streams.Within(lateMax, streams.Grace(0)), joinValues,
+		streams.Materialized("pairs"))
 	pairs.To(ts.pairs)
 	streams.JoinTable(pairs, table, joinValues).To(ts.lookups)
 	streams.JoinTables(table, marks.ToTable(streams.Materialized("marks")), joinValues).ToStream().To(ts.rows)

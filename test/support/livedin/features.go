@@ -89,7 +89,7 @@ func (c *Cluster) newWordCount(id string) *streams.App {
 	lines := streams.Source(b, "lines", serde.String, serde.String)
 	words := streams.GroupBy(lines, func(_, word string) string { return word })
 	words.Count(streams.Materialized("counts")).ToStream().To("counts")
-	streams.CountWindows(words, streams.Tumbling(30*24*time.Hour), streams.Materialized("months"))
+	streams.CountWindows(words, streams.Tumbling(30*24*time.Hour, streams.Grace(0)), streams.Materialized("months"))
 	topology, err := b.Build()
 	c.check(err)
 	app, err := streams.New(topology, streams.Config{

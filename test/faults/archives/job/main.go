@@ -64,9 +64,10 @@ func build() (*streams.Topology, error) {
 
 	totals := words.Count(streams.Materialized("totals"))
 	streams.Map(totals.ToStream(), text).To("totals")
-	windows := streams.CountWindows(words, streams.Tumbling(century), streams.Materialized("windows"))
+	windows := streams.CountWindows(words, streams.Tumbling(century, streams.Grace(0)), streams.Materialized("windows"))
 	streams.Map(windows.ToStream(), windowText).To("windows")
-	sessions := streams.CountSessions(words, streams.Session(century), streams.Materialized("sessions"))
+	sessions := streams.CountSessions(words, streams.Session(century, streams.Grace(0)),
+		streams.Materialized("sessions"))
 	streams.Map(sessions.ToStream(), windowText).To("sessions")
 	return b.Build()
 }
