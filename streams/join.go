@@ -9,7 +9,8 @@ import (
 // JoinTable joins each record with the row of t that has the same key; f computes the result.
 // Records without a matching row are dropped. The lookup sees the table's current state in the
 // task, which processes its input topics in timestamp order. If t is Versioned, the lookup sees the
-// row as of the record's timestamp; see also Grace.
+// row as of the record's timestamp; see also Grace. A first run stops if the table seems to have been
+// loaded after the stream, unless it has LoadFirst or LoadByTime.
 //
 // The current row can differ from the one at the record's timestamp if an input is out of order, a
 // producer lags, or an operator has held the record back, as EmitFinal does. The metric

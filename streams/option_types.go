@@ -40,7 +40,8 @@ type SourceOption interface {
 }
 
 // TableSourceOption is an option of TableSource: [Named], [Materialized], [WithoutChangelog],
-// [EmitEach], [FromLatest], [HashPartitioner], [SkipKeyCheck], [LoadFirst], [Versioned] or [TimeToLive].
+// [EmitEach], [FromLatest], [HashPartitioner], [SkipKeyCheck], [LoadFirst], [LoadByTime], [Versioned] or
+// [TimeToLive].
 type TableSourceOption interface {
 	optionSetter
 	forTableSource()
@@ -97,7 +98,7 @@ type RepartitionOption interface {
 }
 
 // ToTableOption is an option of ToTable: [Named], [Materialized], [WithoutChangelog],
-// [EmitEach], [LoadFirst], [Versioned] or [TimeToLive].
+// [EmitEach], [LoadFirst], [LoadByTime], [Versioned] or [TimeToLive].
 type ToTableOption interface {
 	optionSetter
 	forToTable()

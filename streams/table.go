@@ -103,6 +103,19 @@ func LoadFirst() interface {
 	return optionFunc(func(o *operator.Options) { o.LoadFirst = true })
 }
 
+// LoadByTime declares that a lookup is to find only the rows that existed at the time of its record, as in
+// a replay. A record that is older than the first row of its key then finds nothing.
+//
+// That is also the order without the option. But a first run then stops if a lookup misses a key whose
+// first row was already in the topic, because it cannot tell a replay from a table that was loaded after
+// its stream. See LoadFirst for those. Versioned and Builder.SortInputs imply LoadByTime.
+func LoadByTime() interface {
+	TableSourceOption
+	ToTableOption
+} {
+	return optionFunc(func(o *operator.Options) { o.LoadByTime = true })
+}
+
 // TimeToLive makes each row of a table, or each entry of a KeyValueStore, expire d after its
 // timestamp, in event time. The timestamp of a row is that of its last update. That of an aggregate
 // or a store entry is the highest timestamp of the records that wrote it. Reading does not extend it.

@@ -84,7 +84,8 @@ func newDeparture(f flight, weather streams.Opt[report]) departure {
 func departures(
 	byOrigin streams.Stream[string, flight], weather streams.Stream[string, report],
 ) streams.Stream[string, departure] {
-	joined := streams.LeftJoinTable(byOrigin, weather.ToTable(streams.Materialized("latest-weather")), newDeparture)
+	latest := weather.ToTable(streams.Materialized("latest-weather"), streams.LoadByTime())
+	joined := streams.LeftJoinTable(byOrigin, latest, newDeparture)
 	joined.To("departures")
 	return joined
 }

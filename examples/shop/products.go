@@ -21,7 +21,7 @@ type interest struct {
 // products joins page views with the product's name and price at the time of the view.
 func products(b *streams.Builder) {
 	catalogue := streams.TableSource(b, "products", serde.String, serde.JSON[product](),
-		streams.Materialized("products"))
+		streams.Materialized("products"), streams.LoadByTime())
 	byPage := streams.SelectKey(accessLog(b), func(_ string, l pageviews.Line) string { return l.Path })
 	streams.JoinTable(byPage, catalogue,
 		func(l pageviews.Line, p product) interest { return interest{l.Host, p} }).To("interests")

@@ -22,7 +22,7 @@ func (g *generator) streamSource(b *streams.Builder, topic string) valueStream {
 
 func (g *generator) tableSource(topic string, updates []event) generatedTable {
 	g.tableTopics = append(g.tableTopics, topic)
-	t := streams.TableSource(g.b, topic, serde.String, serde.Int64)
+	t := streams.TableSource(g.b, topic, serde.String, serde.Int64, streams.LoadByTime())
 	switch {
 	case !g.extracted:
 	case g.disorder == 0: // a tombstone inherits the time of its predecessor

@@ -415,7 +415,7 @@ func (g *generator) table(depth int, adapt func(*generatedStream) *generatedStre
 	s := adapt(g.stream(depth, false))
 	switch isOrdered := s.unique && g.isOrdered(); {
 	case kind == 1 && isOrdered:
-		return generatedTable{s.ToTable(g.name()), sortByTime(s.want), "toTable(" + s.text + ")"}
+		return generatedTable{s.ToTable(g.name(), streams.LoadByTime()), sortByTime(s.want), "toTable(" + s.text + ")"}
 	case kind == 2 && isOrdered:
 		t := streams.Aggregate(s.GroupByKey(), zeroValue, func(_ string, v, aggregate int64) int64 {
 			return pair(aggregate, v)

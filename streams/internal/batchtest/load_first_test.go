@@ -13,7 +13,7 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// loadOption is LoadFirst or nil.
+// loadOption is LoadFirst, LoadByTime or nil.
 type loadOption interface {
 	streams.TableSourceOption
 	streams.ToTableOption
@@ -87,7 +87,7 @@ func TestWarningOfABackfillNamesLoadFirst(t *testing.T) {
 	t.Parallel()
 	for name, join := range backfillJoins() {
 		b := streams.NewBuilder()
-		join(b, nil).To("out")
+		join(b, streams.LoadByTime()).To("out")
 		if _, log := backfill(t, b); !strings.Contains(log, "LoadFirst") {
 			t.Errorf("%s: the log does not name the option:\n%s", name, log)
 		}
@@ -127,7 +127,9 @@ func TestLoadFirstBuildErrors(t *testing.T) {
 	streams.TableSource(versioned, "in", serde.String, serde.String, streams.LoadFirst(), streams.Versioned(time.Hour))
 	sorted := streams.NewBuilder().SortInputs(time.Second)
 	streams.TableSource(sorted, "in", serde.String, serde.String, streams.LoadFirst())
-	for _, b := range []*streams.Builder{versioned, sorted} {
+	both := streams.NewBuilder()
+	streams.TableSource(both, "in", serde.String, serde.String, streams.LoadFirst(), streams.LoadByTime())
+	for _, b := range []*streams.Builder{versioned, sorted, both} {
 		if _, err := b.Build(); err == nil || !strings.Contains(err.Error(), "LoadFirst and") {
 			t.Errorf("Build returned %v", err)
 		}

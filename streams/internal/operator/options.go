@@ -17,6 +17,7 @@ type Options struct {
 	Stores           []Store // WithStores
 	WithoutChangelog bool
 	LoadFirst        bool
+	LoadByTime       bool
 	Retention        time.Duration
 	Versioned        data.Opt[time.Duration] // the history retention
 	TimeToLive       data.Opt[cache.TimeToLive]

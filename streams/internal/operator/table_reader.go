@@ -171,10 +171,14 @@ func (t *Table) openRowLookup(task *taskrunner.Task, reader *plan.Node) rowLooku
 	rows := t.openReader(task)
 	readTime := cache.ReadTime(task) // the task's readers skip the rows that have expired by this time
 	order := openLookupOrder(task, reader, t.backingStores()...)
+	misses := t.openMissCheck(task, reader)
 	return func(key data.Value, ts moldau.Timestamp) (data.Optional, error) {
 		*readTime = ts
 		found, rowTime, err := rows.Get(key, cache.CurrentValue)
 		order.recordLookup(ts, found.OK, rowTime)
+		if !found.OK && err == nil {
+			err = misses.check(key, ts)
+		}
 		return found, err
 	}
 }

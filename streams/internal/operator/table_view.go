@@ -21,6 +21,7 @@ type TableView struct {
 	beginRead func()
 	readTime  *moldau.Timestamp      // of the task
 	order     *lookupOrder           // nil for a GlobalTable
+	misses    *missCheck             // nil for a GlobalTable
 	check     func(data.Value) error // nil if the keys of lookups are not checked
 }
 
@@ -40,6 +41,7 @@ func (t *Table) Open(c *ProcessorContext) *TableView {
 		beginRead: beginRead,
 		readTime:  readTime,
 		order:     new(openLookupOrder(task, processor, t.backingStores()...)),
+		misses:    t.openMissCheck(task, processor),
 		check:     keycheck.OpenLookupCheck(task, processor, t.out.node, store.Name),
 	}
 	if t.versions != nil {
@@ -75,6 +77,9 @@ func (v *TableView) Get(key data.Value) (value data.Value, ok bool, err error) {
 	}
 	if err == nil && !found.OK {
 		err = v.checkAbsent(key)
+	}
+	if err == nil && !found.OK && v.misses != nil {
+		err = v.misses.check(key, *v.readTime)
 	}
 	return found.Value, found.OK, err
 }

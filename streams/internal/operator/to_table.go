@@ -38,6 +38,8 @@ func tableFromStream(s *Stream, n *plan.Node, spec *plan.Store, o *Options) *Tab
 	n.Operator = latestPerKey{ttl: o.TimeToLive.Value}
 	spec.IsOptional = true
 	applyLoadFirst(s.b, s.out.node, o)
+	n.CopiesRecords = true
+	n.HasDefaultLoadOrder = !o.LoadFirst && !o.LoadByTime && !o.Versioned.OK
 	if o.Versioned.OK && o.TimeToLive.OK {
 		s.b.AddError("TimeToLive and Versioned exclude each other")
 	}
@@ -107,6 +109,9 @@ func applyLoadFirst(b *plan.Builder, input *plan.Node, o *Options) {
 	}
 	if o.Versioned.OK {
 		b.AddError("LoadFirst and Versioned exclude each other")
+	}
+	if o.LoadByTime {
+		b.AddError("LoadFirst and LoadByTime exclude each other")
 	}
 	for _, source := range plan.UpstreamSourcesInTask(input) {
 		source.Source.LoadsFirst = true

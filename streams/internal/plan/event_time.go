@@ -28,6 +28,7 @@ func newFlowGraph(subs [][]*Node) *flowGraph {
 	g.describeSinks() // what the watermark of each depends on
 	g.groupSources()  // so that an idle one can follow the watermark of those whose records it meets
 	g.markSourcesThatLoadFirst()
+	g.markTablesThatMayLoadLate()
 	g.forceEmitEach()
 	g.markTopicsBehindCaches()
 	return g

@@ -18,6 +18,9 @@ func (g *flowGraph) inputTables() (tables []taskrunner.InputTable) {
 		}
 		input, store := inputs[0], n.Stores[0]
 		table := taskrunner.InputTable{Store: store.Name, Topic: input.Topic, CanReload: g.canReload(input)}
+		hasOtherStore := func(other *Node) bool { return other != n && len(other.Stores) > 0 }
+		isOnlyStore := !slices.ContainsFunc(g.downstream(input), hasOtherStore)
+		table.CanReplace = table.CanReload && input.Source.IsTable && isOnlyStore
 		for _, source := range sources {
 			if source.HasInternalTopic {
 				table.Repartitions = append(table.Repartitions, source.Topic)
@@ -26,6 +29,21 @@ func (g *flowGraph) inputTables() (tables []taskrunner.InputTable) {
 		tables = append(tables, table)
 	}
 	return tables
+}
+
+// feedsStoredTable reports whether the tombstones of source delete rows that are stored, in the table that
+// they reach first or downstream of it.
+func (g *flowGraph) feedsStoredTable(source *Node) bool {
+	untilTable := func(n *Node) []*Node {
+		if n.IsTable {
+			return nil
+		}
+		return g.successors(n)
+	}
+	return slices.ContainsFunc(reachable(untilTable, source), func(table *Node) bool {
+		storesRows := func(n *Node) bool { return len(n.Stores) > 0 && (n.CopiesRecords || g.hasTableInput(n)) }
+		return table.CopiesRecords && slices.ContainsFunc(g.downstream(table), storesRows)
+	})
 }
 
 // storesLatestValues reports whether n is a table with a store, in which an update replaces the row.

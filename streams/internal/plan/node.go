@@ -38,10 +38,16 @@ type Node struct {
 	Rekeyed       bool   // an operator by key repartitions its output
 	DisplacesKeys bool   // it changes the keys, or reads a topic that is partitioned by something else
 
+	CopiesRecords       bool // it is a ToTable or a TableSource, so a tombstone deletes a row
+	HasDefaultLoadOrder bool // it is such a table without LoadFirst, LoadByTime or Versioned
+
 	// What Build has decided.
 	Synchronous      bool      // its calls must not overlap, because order matters downstream
 	NeedsEveryRecord bool      // a table would stay wrong if OnFailure skipped one
 	KeyCheck         *KeyCheck // verifies the partitions of the keys that it emits; may be nil
+	// MayLoadLate has the sources of the tables that it looks up, if a first run must check that their rows
+	// do not come after its records.
+	MayLoadLate []*Node
 	// QueryRoutes has the queryable stores that it may write.
 	QueryRoutes map[*Store]QueryRoute
 

@@ -97,19 +97,20 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 			}
 			if n.Kind == SourceNode {
 				sub.Sources = append(sub.Sources, taskrunner.Source{
-					Topic:           n.Topic,
-					Pattern:         n.Source.Pattern,
-					Internal:        n.HasInternalTopic,
-					Partitions:      n.Partitions,
-					Latest:          n.Source.Latest,
-					IsTable:         !n.HasInternalTopic && (n.Source.IsTable || graph.flows[n].LoadsFirst),
-					ReachesStore:    slices.Contains(sourcesOfStores, n),
-					Flow:            graph.flows[n],
-					Lossless:        n.Source.MustNotLoseRecords,
-					UserHeaders:     n.Source.UserHeaders, // removes the headers that operators add
-					HasTableChanges: n.Source.HasTableChanges,
-					PartitionOf:     n.declaredPartition,
-					Fields:          n.internalFields(),
+					Topic:            n.Topic,
+					Pattern:          n.Source.Pattern,
+					Internal:         n.HasInternalTopic,
+					Partitions:       n.Partitions,
+					Latest:           n.Source.Latest,
+					IsTable:          !n.HasInternalTopic && (n.Source.IsTable || graph.flows[n].LoadsFirst),
+					FeedsStoredTable: !n.HasInternalTopic && graph.feedsStoredTable(n),
+					ReachesStore:     slices.Contains(sourcesOfStores, n),
+					Flow:             graph.flows[n],
+					Lossless:         n.Source.MustNotLoseRecords,
+					UserHeaders:      n.Source.UserHeaders, // removes the headers that operators add
+					HasTableChanges:  n.Source.HasTableChanges,
+					PartitionOf:      n.declaredPartition,
+					Fields:           n.internalFields(),
 				})
 				sources = append(sources, n.Source)
 			}

@@ -3,10 +3,13 @@ package store
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
@@ -24,8 +27,10 @@ type Global struct {
 	// epochs has the leader epoch of the batch before each position, or NoEpoch. With it, a leader
 	// notices a log that was truncated and has grown again (KIP-320).
 	epochs []ident.LeaderEpoch
-	batch  state.Batch
-	reader batchReader
+	// tombstoneRetention is delete.retention.ms of the topic.
+	tombstoneRetention time.Duration
+	batch              state.Batch
+	reader             batchReader
 }
 
 // Global returns the store of the global table of a topic. It has no partitions before Open.
@@ -34,13 +39,14 @@ func (m *Manager) Global(topic string, spec Spec) *Global {
 }
 
 // Open loads the positions of the topic's partitions, and clears the rows if they cannot be brought
-// up to date from there, for example because tombstones may have been removed since. It returns the
-// bounds of the partitions. It must be the first call of a method of g.
+// up to date from there, for example because the topic was recreated. It returns the bounds of the
+// partitions. It must be the first call of a method of g.
 func (g *Global) Open(ctx context.Context, count int32, now moldau.Timestamp) ([]cluster.Bounds, error) {
-	log, err := g.manager.describe(ctx, g.topic)
+	log, err := g.manager.Describe(ctx, g.topic)
 	if err != nil {
 		return nil, err
 	}
+	g.tombstoneRetention = log.TombstoneRetention
 	g.Grow(count)
 	partitions := make([]moldau.TopicPartition, count)
 	for p, s := range g.parts {
@@ -56,7 +62,7 @@ func (g *Global) Open(ctx context.Context, count int32, now moldau.Timestamp) ([
 	if err != nil {
 		return nil, err
 	}
-	reason, err := g.staleReason(ctx, bounds, log, now)
+	reason, err := g.staleReason(ctx, bounds, log)
 	if err != nil {
 		return nil, err
 	}
@@ -67,6 +73,9 @@ func (g *Global) Open(ctx context.Context, count int32, now moldau.Timestamp) ([
 	}
 	for p, s := range g.parts {
 		s.changelogID = log.ID
+		if s.position == 0 {
+			s.caughtUpAt = now
+		}
 		if s.position < bounds[p].LogStart { // a new store starts at the log start offset
 			g.SetOffset(s.partition, bounds[p].LogStart)
 		}
@@ -75,15 +84,14 @@ func (g *Global) Open(ctx context.Context, count int32, now moldau.Timestamp) ([
 }
 
 // staleReason returns why the rows cannot be brought up to date from the loaded positions, or "".
-func (g *Global) staleReason(
-	ctx context.Context, bounds []cluster.Bounds, log cluster.Description, now moldau.Timestamp,
-) (string, error) {
+func (g *Global) staleReason(ctx context.Context, bounds []cluster.Bounds, log cluster.Description) (string, error) {
 	// Without a position, any rows are left from Invalidate, or from partitions of an earlier topic.
 	if !slices.ContainsFunc(g.parts, func(s *Store) bool { return s.position > 0 }) {
 		return "the rows have no offsets, as after the table has ceased to match its topic", nil
 	}
 	for p, s := range g.parts {
-		if reason := s.staleReason(bounds[p], log, now); reason != "" {
+		// The age of the rows is no reason. Apply finds out whether it has mattered.
+		if reason := s.staleReason(bounds[p], log, s.caughtUpAt); reason != "" {
 			return fmt.Sprintf("partition %d: %s", p, reason), nil
 		}
 	}
@@ -225,17 +233,30 @@ type Converter struct {
 	ResumeOffset func(next moldau.Offset) moldau.Offset
 }
 
-// Apply writes fetched records and the new position to the engine.
+// ErrMissedTombstones means that a global table may have rows that were deleted, and must be loaded again.
+var ErrMissedTombstones = errors.New("compaction has removed unread records, and the table was last up to date " +
+	"more than delete.retention.ms ago, so it may have missed deletions")
+
+// Apply writes fetched records and the new position to the engine. It may return ErrMissedTombstones instead.
 func (g *Global) Apply(ctx context.Context, f *cluster.Fetched, c Converter, now moldau.Timestamp) error {
 	if err := cluster.ErrorFor(f.Code, "read %v", f.TopicPartition); err != nil {
 		return err
 	}
 	s := g.parts[f.Partition]
-	batches, next, err := f.CommittedBatches(cluster.At(f.TopicPartition, s.position))
+	batches, next, err := f.CommittedBatches(g.Position(f.Partition))
 	if err != nil {
 		return err
 	}
-	if next.Offset == s.position {
+	if s.position == 0 {
+		s.caughtUpAt = now
+	}
+	age := saturate.Millis(now - s.caughtUpAt)
+	if age > g.tombstoneRetention && f.IsCompacted(s.position, next.Offset) {
+		return ErrMissedTombstones
+	}
+	// A quiet table stores from time to time that it is still up to date.
+	isRefreshDue := next.Offset >= f.LastStable && age > max(g.tombstoneRetention/10, time.Second)
+	if next.Offset == s.position && !isRefreshDue {
 		return nil
 	}
 	for _, b := range batches {

@@ -76,7 +76,7 @@ func (s *Store) restoreOnce(
 	if err := s.checkFormat(committed); err != nil {
 		return err
 	}
-	log, err := s.manager.describe(ctx, bounds.Topic)
+	log, err := s.manager.Describe(ctx, bounds.Topic)
 	if err != nil {
 		return err
 	}
@@ -199,7 +199,7 @@ func (m *Manager) fetchBounds(ctx context.Context, of ...moldau.TopicPartition) 
 // prepareReplay clears the store if it cannot resume from its position.
 func (s *Store) prepareReplay(ctx context.Context, bounds cluster.Bounds, now moldau.Timestamp) error {
 	changelog := bounds.TopicPartition
-	log, err := s.manager.describe(ctx, changelog.Topic)
+	log, err := s.manager.Describe(ctx, changelog.Topic)
 	if err != nil {
 		return err
 	}

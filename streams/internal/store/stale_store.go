@@ -63,7 +63,7 @@ func (s *Store) canResume(ctx context.Context, bounds cluster.Bounds, now moldau
 	if s.position == 0 || s.position < bounds.LogStart {
 		return false, nil
 	}
-	topic, err := s.manager.describe(ctx, bounds.Topic)
+	topic, err := s.manager.Describe(ctx, bounds.Topic)
 	if err != nil {
 		return false, err
 	}
@@ -86,7 +86,7 @@ func (s *Store) Discard(
 	ctx context.Context, entries [][]CommittedEntry, bounds cluster.Bounds, now moldau.Timestamp,
 ) error {
 	defer func() { s.prefetched = fetchResult{} }()
-	log, err := s.manager.describe(ctx, bounds.Topic)
+	log, err := s.manager.Describe(ctx, bounds.Topic)
 	if err != nil {
 		return err
 	}
@@ -121,10 +121,10 @@ func (s *Store) rebuild(ctx context.Context, reason string) error {
 	return s.flush(ctx)
 }
 
-// describe returns a topic's description, which is cached for the lifetime of the instance. The ID
+// Describe returns a topic's description, which is cached for the lifetime of the instance. The ID
 // of a changelog stays valid, because the instance stops when it notices that an internal topic was
 // recreated.
-func (m *Manager) describe(ctx context.Context, topic string) (cluster.Description, error) {
+func (m *Manager) Describe(ctx context.Context, topic string) (cluster.Description, error) {
 	m.mu.Lock()
 	d, ok := m.mu.described[topic]
 	m.mu.Unlock()
@@ -154,7 +154,7 @@ func (s *Store) LocalPosition(ctx context.Context) (moldau.Offset, error) {
 	if s.position == 0 {
 		return 0, nil
 	}
-	topic, err := s.manager.describe(ctx, s.ChangelogTopic())
+	topic, err := s.manager.Describe(ctx, s.ChangelogTopic())
 	if err != nil {
 		return 0, err
 	}

@@ -363,7 +363,7 @@ func (s *standbyStore) prepare(
 		if committed == nil {
 			return errUnknownCheckpoint
 		}
-		topic, err := s.manager.describe(ctx, bounds.Topic)
+		topic, err := s.manager.Describe(ctx, bounds.Topic)
 		if err != nil {
 			return err
 		}

@@ -227,8 +227,7 @@ func (t *Task) dropOtherTopicEntries(topics []string) {
 // after OFFSET_OUT_OF_RANGE or a truncation, which would skip or repeat records.
 func (t *Task) guardInput(in *inputPartition) error {
 	p := in.queue.TopicPartition
-	at := slices.IndexFunc(t.committed, func(o cluster.Offset) bool { return o.TopicPartition == p })
-	found, _ := checkpointEntries(t.committed[at])
+	found, _ := checkpointEntries(t.committedOffsetOf(in))
 	_, hasCheckpoint := found[offsetEntry]
 	t.checkpoint.isFirst = t.checkpoint.isFirst || !hasCheckpoint
 	in.queue.guard = positionGuard{

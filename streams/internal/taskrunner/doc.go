@@ -34,6 +34,7 @@
 //   - The metadata of committed offsets: offset_metadata, entry_prefix, metadata_budget, finding.
 //   - Stores: stores, restore, retention, unlogged_store, unused_stores, trimmed_changelog, refill,
 //     query.
+//   - Checks of the input of tables: unread_rows, missed_tombstones.
 //   - Global tables: global*.
 //   - Checks that state still fits the offsets and the topology: checkpoint, offset_check,
 //     incomplete_store, renamed_store, repartition_change, store_setting, store_partitioning,

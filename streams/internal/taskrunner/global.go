@@ -2,6 +2,7 @@ package taskrunner
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -27,7 +28,7 @@ type GlobalTable struct {
 	convert  RowConverter // may be nil
 	rows     *store.Global
 	failed   map[string]*globalRecordError // by key, the records that the initial load could not convert
-	mismatch error                         // set once the topic no longer matches the rows
+	mismatch *globalMismatchError          // set once the topic no longer matches the rows
 	waits    map[int32]*leaderWait         // by partition
 	keyIDs   keySchemaIDs
 	count    atomic.Int64 // the number of changes so far
@@ -94,7 +95,13 @@ func (g *globals) load(ctx context.Context, now moldau.Timestamp) error {
 	g.tables = nil
 	for _, spec := range g.instance.plan.Globals {
 		t := &GlobalTable{topic: spec.Topic, spec: spec.Store, convert: spec.Convert}
-		if err := g.open(ctx, t, now); err != nil {
+		err := g.open(ctx, t, now)
+		if t.mismatch != nil && t.mismatch.mayMissTombstones { // no task has seen the rows, and this attempt clears them
+			g.instance.log("loading global table again", nil, "topic", t.topic, "reason", t.mismatch.reason)
+			t = &GlobalTable{topic: spec.Topic, spec: spec.Store, convert: spec.Convert}
+			err = g.open(ctx, t, now)
+		}
+		if err != nil {
 			return fmt.Errorf("global table of topic %s: %w", t.topic, err)
 		}
 		g.tables = append(g.tables, t)
@@ -215,7 +222,15 @@ func (g *globals) update(ctx context.Context, t *GlobalTable, f *cluster.Fetched
 	if isRecreated || f.Diverged != nil || f.Code == errcode.OffsetOutOfRange {
 		return g.handleInvalidPosition(ctx, t, f, isRecreated)
 	}
-	return g.apply(ctx, t, f, now)
+	err := g.apply(ctx, t, f, now)
+	if errors.Is(err, store.ErrMissedTombstones) {
+		return g.endUpdates(ctx, t, &globalMismatchError{
+			at:                t.rows.Position(f.Partition),
+			reason:            err.Error(),
+			mayMissTombstones: true,
+		})
+	}
+	return err
 }
 
 // apply writes fetched records and the new position to the engine.

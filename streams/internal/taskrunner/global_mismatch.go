@@ -18,10 +18,15 @@ type globalMismatchError struct {
 	at          cluster.Position
 	reason      string
 	isRecreated bool
+	// mayMissTombstones is set if the topic is intact, so that it can be loaded again at once.
+	mayMissTombstones bool
 }
 
 func (e *globalMismatchError) Error() string {
 	remedy := "Start the application again once the topic has its records"
+	if e.mayMissTombstones {
+		remedy = "Start the application again, which loads the table again"
+	}
 	if e.isRecreated {
 		remedy = fmt.Sprintf("Run `moldau streams accept %s --global-tables` once the topic has its records, and "+
 			"start again", e.application)
@@ -60,14 +65,15 @@ func (g *globals) handleInvalidPosition(
 		// The current leader has the offset. The next fetch shows whether its log has diverged.
 		return nil
 	}
-	i.queries.SetUnreadable(storeID{Name: t.spec.Name})
-	t.mismatch = &globalMismatchError{
-		application: i.config.Application,
-		at:          from,
-		reason:      reason,
-		isRecreated: isRecreated,
-	}
-	return errors.Join(t.mismatch, t.rows.Invalidate(ctx))
+	return g.endUpdates(ctx, t, &globalMismatchError{at: from, reason: reason, isRecreated: isRecreated})
+}
+
+// endUpdates makes the table unreadable, and has the next start clear it. It returns the mismatch.
+func (g *globals) endUpdates(ctx context.Context, t *GlobalTable, mismatch *globalMismatchError) error {
+	g.instance.queries.SetUnreadable(storeID{Name: t.spec.Name})
+	mismatch.application = g.instance.config.Application
+	t.mismatch = mismatch
+	return errors.Join(mismatch, t.rows.Invalidate(ctx))
 }
 
 // globalTopicEntry names the checkpoint entry that has a hash of the ID of a global table's topic.

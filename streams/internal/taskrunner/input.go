@@ -49,6 +49,9 @@ type inputPartition struct {
 
 	sorter *sorter // nil unless its records are sorted
 
+	unread     *UnreadRows     // nil unless it is a table that may have been loaded after its stream
+	tombstones *tombstoneGuard // nil without source.FeedsStoredTable
+
 	// skips has the offsets that `moldau streams skip` has named. It does not change once the task is
 	// open, so the goroutines of asynchronous operators may read it.
 	skips []moldau.Offset
@@ -237,6 +240,9 @@ func (in *Input) readRecord() (bool, error) {
 			return true, nil
 		}
 		b, from := in.queue.pop()
+		if err := in.checkTombstones(); err != nil {
+			return false, err
+		}
 		if b == nil { // skip trailing markers, or an idle group would report lag
 			if from.Offset != in.position {
 				in.position, in.epoch = from.Offset, from.Epoch

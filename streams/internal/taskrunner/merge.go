@@ -160,6 +160,11 @@ func (t *Task) startRound() error {
 	for _, s := range t.sorters {
 		s.advanceReleaseTime()
 	}
+	for _, u := range t.unreadRows {
+		if err := u.advance(); err != nil {
+			return err
+		}
+	}
 	if m := &t.merge; len(m.heads) > 0 && !m.heads[0].ready { // restore the heap order first
 		if _, err := t.nextInput(); err != nil {
 			return err
@@ -304,7 +309,10 @@ func (t *Task) renewGrant(head *Input) (awaited *Input) {
 	}
 	head.grant = g
 	if head.isGranted() {
-		return nil
+		awaited = t.awaitedScan(head)
+	}
+	if awaited != nil { // not even an older record of another lane may pass a scan
+		head.grant = grant{}
 	}
 	return awaited
 }

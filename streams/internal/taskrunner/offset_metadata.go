@@ -251,6 +251,13 @@ func (p *inputPartition) prepareMetadata(ofTask map[string]*moldau.Timestamp) st
 		p.counts.addEntries(all)
 	}
 	p.addSkipEntries(all)
+	if p.unread != nil && p.unread.IsActive() {
+		all[firstEndEntry] = moldau.Timestamp(p.unread.end)
+	}
+	if g := p.tombstones; g != nil {
+		all[caughtUpEntry] = g.caughtUpAt
+		g.committed = g.caughtUpAt
+	}
 	if p.sorter != nil {
 		all[bufferedRecordsEntry] = moldau.Timestamp(p.sorter.buffer.count)
 		all[unreadLimitEntry] = p.sorter.lastTime
@@ -259,9 +266,11 @@ func (p *inputPartition) prepareMetadata(ofTask map[string]*moldau.Timestamp) st
 	if metadata := p.encodeWithFields(all); offsetmeta.Fits(metadata) {
 		return metadata
 	}
-	// No room is reserved for TableEntry, the skips and the results of Store.PurgeEntry, so that they
-	// displace no other entry.
+	// No room is reserved for the entries of a table, the skips and the results of Store.PurgeEntry, so that
+	// they displace no other entry.
 	delete(all, offsetmeta.TableEntry)
+	delete(all, firstEndEntry)
+	delete(all, caughtUpEntry)
 	for name := range all.selectPrefixes(offsetmeta.SkipPrefix, store.PurgeEntryPrefix) {
 		delete(all, name)
 	}

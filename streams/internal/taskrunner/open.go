@@ -59,6 +59,7 @@ func (w *Worker) openTask(t *Task) error {
 			t.seek(in, t.bounds[p])
 		}
 	}
+	t.openTableChecks()
 	if err := t.openSorters(); err != nil {
 		return err
 	}
@@ -79,6 +80,22 @@ func (w *Worker) openTask(t *Task) error {
 	}
 	t.setRunning(true) // queries no longer count its stores as stale
 	return nil
+}
+
+// openTableChecks starts the checks for rows that come too late and for tombstones that were missed. All
+// inputs must be at their positions.
+func (t *Task) openTableChecks() {
+	for _, p := range t.inputs {
+		committed := t.committedOffsetOf(p)
+		t.openUnreadRows(p, committed)
+		t.guardTombstones(p, committed)
+	}
+}
+
+// committedOffsetOf returns the offset that the group had for p when the task was restored.
+func (t *Task) committedOffsetOf(p *inputPartition) cluster.Offset {
+	isOfInput := func(o cluster.Offset) bool { return o.TopicPartition == p.queue.TopicPartition }
+	return t.committed[slices.IndexFunc(t.committed, isOfInput)]
 }
 
 // AfterOperatorsOpen makes the task call f once all of its operators are open, before the first record.

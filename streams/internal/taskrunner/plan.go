@@ -39,6 +39,7 @@ type InputTable struct {
 	Topic        string
 	Repartitions []string // the repartition topics between the two
 	CanReload    bool     // reading the topic again corrects the rows, and falsifies no other state
+	CanReplace   bool     // it can be reloaded into a new store, because no other store derives from the topic
 }
 
 // dynamicTopics is the key in Plan.Outputs for the topics that are chosen per record.
@@ -142,6 +143,8 @@ type Source struct {
 	Latest bool
 	// IsTable marks the input of a TableSource, or of a table with LoadFirst.
 	IsTable bool
+	// FeedsStoredTable marks an input topic whose tombstones delete rows that the application has stored.
+	FeedsStoredTable bool
 	// ReachesStore is set if the records reach a store of the same task, which is therefore
 	// partitioned like the topic.
 	ReachesStore bool

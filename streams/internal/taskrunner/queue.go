@@ -22,8 +22,9 @@ const maxReadAheadBytes = 2 << 20
 // worker drains it, a batch at a time, so the lock is cheap.
 type queue struct {
 	moldau.TopicPartition
-	task     TaskID
-	isSorted bool // the partition has a sorter
+	task      TaskID
+	isSorted  bool // the partition has a sorter
+	notesGaps bool // the partition has a tombstoneGuard
 	// The task's committed offset and partition time, for metrics.
 	committed, time atomic.Int64
 	waited          atomic.Int64 // nanoseconds for which the task has been waiting for this partition
@@ -43,6 +44,7 @@ type queue struct {
 		topic   ident.TopicID    // zero before the first response
 		retryAt time.Time        // no fetch before this time
 		end     moldau.Offset    // last stable offset; -1 before the first response
+		hasGap  bool             // compaction has removed records from a fetch since the last takeGap
 	}
 }
 
@@ -152,6 +154,7 @@ func (q *queue) pop() (record.Batch, cluster.Position) {
 // push queues the batches that were fetched from a position and reports whether there were any.
 func (q *queue) push(from cluster.Position, f *cluster.Fetched) (bool, error) {
 	batches, next, err := f.CommittedBatches(from)
+	hasGap := q.notesGaps && f.IsCompacted(from.Offset, next.Offset)
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.mu.next != from {
@@ -162,11 +165,21 @@ func (q *queue) push(from cluster.Position, f *cluster.Fetched) (bool, error) {
 		q.mu.topic = f.ID
 	}
 	q.mu.end = f.LastStable
+	q.mu.hasGap = q.mu.hasGap || hasGap
 	for _, b := range batches { // copy, so that one batch does not pin the whole response
 		q.mu.batches = append(q.mu.batches, queuedBatch{slices.Clone(b), from})
 		q.mu.bytes += len(b)
 	}
 	return len(batches) > 0, err
+}
+
+// takeGap reports whether a fetch since the last call has shown that compaction has removed records.
+func (q *queue) takeGap() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	hasGap := q.mu.hasGap
+	q.mu.hasGap = false
+	return hasGap
 }
 
 // batchCount returns the number of queued batches.

@@ -241,6 +241,9 @@ func (w *Worker) restoreTask(
 	if err := t.loadLanePositions(ctx); err != nil {
 		return nil, err
 	}
+	if err := t.loadTombstoneRetentions(ctx); err != nil {
+		return nil, err
+	}
 	return t, t.ruleOutTakeover(ctx, t.checkStateHasOffsets())
 }
 

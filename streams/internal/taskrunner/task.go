@@ -37,6 +37,8 @@ type Task struct {
 	// upstream task (a lane). It has only the partitions with too many lanes for the offset
 	// metadata.
 	savedLanes map[moldau.TopicPartition][]moldau.Offset
+	// tombstoneRetentions has delete.retention.ms of the topics with Source.FeedsStoredTable.
+	tombstoneRetentions map[string]time.Duration
 
 	initializers []func() // from AfterOperatorsOpen; nil once the task is open
 
@@ -45,6 +47,8 @@ type Task struct {
 	merge  merge            // chooses the input of the next record
 	wait   inputWait        // how long the task has waited for an empty input
 	sinks  []*sinkWatermark // the watermarks of the outputs
+
+	unreadRows []*UnreadRows // of the tables that may have been loaded after their streams
 
 	sorters         []*sorter // of the inputs that have one
 	bufferedInRound int       // the records that they have read; those count as work, but not as processed

@@ -221,7 +221,9 @@ func (t *Task) advanceTime() error {
 		if p.source.Internal {
 			t.followWriters(p, latest)
 		} else {
-			t.followSource(p, latest, p.caughtUpWith(latest))
+			reached := p.caughtUpWith(latest)
+			t.followSource(p, latest, reached)
+			p.noteCaughtUp(reached)
 		}
 	}
 	if err := t.advanceClocks(latest); err != nil {

@@ -1,0 +1,256 @@
+package taskrunner
+
+import (
+	"context"
+	"fmt"
+	"hash/maphash"
+	"maps"
+	"slices"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/offsetmeta"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/streams/internal/cluster"
+)
+
+// Records are processed in timestamp order, so a table that was loaded after its stream is empty for the
+// stream's backlog. That is right for a replay and wrong for a backfill, and only the user knows which of
+// the two a first run is. Unless the topology says so, the task stops when it makes a difference:
+//  1. A task without an offset for the table notes where its partition ends. It commits that end until it
+//     has read so far. Later records are never examined, so a job that has caught up is not stopped.
+//  2. If a lookup is due before the table has reached that end, the task first scans the keys below it.
+//  3. If a lookup finds nothing, and the key's first row is among the unread ones, the task stops.
+
+// firstEndEntry names the entry with UnreadRows.end.
+const firstEndEntry = partitionEntryPrefix + "u"
+
+// UnreadRows knows which keys have rows that a table's partition had at the first start, and that the
+// task has not read yet.
+type UnreadRows struct {
+	task     *Task
+	topic    string // as in Source
+	newKeyOf func(topic string) KeyFunc
+	lookups  []*Flow // the sources whose records look the table up
+
+	p *inputPartition // nil if nothing is to be checked
+	// end is maxOffset until the writers of a repartition topic have passed on the input that they had.
+	end      moldau.Offset
+	upstream *cutTracker // that input
+
+	keyOf KeyFunc          // nil until a lookup waits for the scan
+	next  cluster.Position // of the scan
+	seed  maphash.Seed
+	rows  map[uint64]firstRow // by the hash of the key
+	// sampleMask has the bits that are 0 in all hashes of rows. A table with more keys than fit into memory
+	// is sampled. If it was loaded late, one of the first lookups still shows that.
+	sampleMask uint64
+}
+
+// KeyFunc returns the key of a record in a form that is equal for equal keys. The result is valid until
+// the next call.
+type KeyFunc func(*record.Record) ([]byte, error)
+
+// firstRow describes the first record of a key that is no tombstone.
+type firstRow struct {
+	offset    moldau.Offset
+	time      moldau.Timestamp
+	isDeleted bool // the key's last record is a tombstone
+}
+
+// WatchUnreadRows is called by the operator node when it opens, for the source of a table that it looks up.
+func (t *Task) WatchUnreadRows(node, topic string, newKeyOf func(topic string) KeyFunc) *UnreadRows {
+	type watchKey struct{ topic string }
+	u := Once(t, watchKey{topic}, func() *UnreadRows {
+		u := &UnreadRows{task: t, topic: topic, newKeyOf: newKeyOf}
+		t.unreadRows = append(t.unreadRows, u)
+		return u
+	})
+	operator := t.sub.Operators[node]
+	for _, source := range operator.Sources {
+		if !slices.Contains(operator.Tables, source) && !slices.Contains(u.lookups, source) {
+			u.lookups = append(u.lookups, source)
+		}
+	}
+	return u
+}
+
+// openUnreadRows starts or resumes the check of an input, given the offset that it has started from.
+func (t *Task) openUnreadRows(p *inputPartition, committed cluster.Offset) {
+	at := slices.IndexFunc(t.unreadRows, func(u *UnreadRows) bool { return u.topic == p.source.Topic })
+	if at < 0 || t.worker.instance.config.ArrivalOrder {
+		return
+	}
+	u := t.unreadRows[at]
+	bounds := t.bounds[p.queue.TopicPartition]
+	switch {
+	case committed.Offset >= 0 && offsetmeta.IsValid(committed.Metadata):
+		u.end = moldau.Offset(decodeOffset(committed).entries.get(firstEndEntry))
+	case p.source.Internal:
+		u.end = maxOffset
+	default:
+		u.end = bounds.LastStable
+	}
+	u.p = p
+	u.next = cluster.At(p.queue.TopicPartition, bounds.LogStart)
+	p.unread = u
+}
+
+// IsActive reports whether the table has yet to read rows that it had at the first start.
+func (u *UnreadRows) IsActive() bool { return u.p != nil && u.p.position < u.end }
+
+// CheckMiss stops the task, and returns the reason, if a key has an unread first row. The operator node
+// has found nothing for it at the given time. The key has the form of a KeyFunc.
+func (u *UnreadRows) CheckMiss(node string, key []byte, at moldau.Timestamp) error {
+	if len(u.rows) == 0 {
+		return nil
+	}
+	row, ok := u.rows[maphash.Bytes(u.seed, key)]
+	// The position of a split partition is that of its slowest lane, and the others have been read up to at.
+	isUnread := row.offset >= u.p.position && (u.p.split == nil || row.time > at)
+	if !ok || row.isDeleted || !isUnread {
+		return nil
+	}
+	err := public(fmt.Errorf("%s: the table seems to have been loaded after its stream: a record of %s finds no "+
+		"row, because the first one for its key, at offset %d of %v, is processed after it. Give the table the "+
+		"option streams.LoadFirst() to join with the latest rows, or streams.LoadByTime() to let each record find "+
+		"only the rows of its own time, and start again. No such result has been committed",
+		node, formatTime(at), row.offset, u.p.queue.TopicPartition))
+	u.task.Stop(err)
+	return err
+}
+
+// awaitedScan returns an input whose keys must be scanned before head is processed, or nil.
+func (t *Task) awaitedScan(head *Input) *Input {
+	for _, u := range t.unreadRows {
+		if !u.IsActive() || u.next.Offset >= u.end || !slices.Contains(u.lookups, head.source.Flow) {
+			continue
+		}
+		if u.keyOf == nil {
+			u.keyOf = u.newKeyOf(u.p.queue.Topic)
+			u.seed = maphash.MakeSeed()
+			u.rows = make(map[uint64]firstRow)
+			t.worker.progressed = true
+		}
+		return u.p.lanes[0]
+	}
+	return nil
+}
+
+// advance takes one step of the check, at the start of a round.
+func (u *UnreadRows) advance() error {
+	if !u.IsActive() {
+		u.rows = nil
+		return nil
+	}
+	if u.end == maxOffset {
+		u.findEnd()
+	}
+	if u.keyOf == nil || u.end == maxOffset || u.next.Offset >= u.end {
+		return nil
+	}
+	err := u.scan()
+	if cluster.IsRetriable(err) { // the task waits, so the next poll wakes the worker
+		return nil
+	}
+	return err
+}
+
+// findEnd sets the end of a repartition partition, if it is known by now.
+func (u *UnreadRows) findEnd() {
+	latest := u.task.worker.instance.poller.latest.Load()
+	if latest == nil || !latest.hasAllEnds() {
+		return
+	}
+	if u.upstream == nil {
+		u.upstream = newCutTracker(latest, 0 /* sequence */)
+	}
+	u.upstream.evaluate(latest, 0 /* maxTaskIdle */)
+	if end, ok := u.upstream.repartitionEnds[u.p.queue.TopicPartition]; ok {
+		u.end = end
+		u.task.commitNeeded = true // a later start must not count as the first
+	}
+}
+
+// scan notes the keys of one fetch.
+func (u *UnreadRows) scan() error {
+	w := u.task.worker
+	ctx, cancel := context.WithTimeout(w.ctx, optionalRequestTimeout)
+	defer cancel()
+	fetched, err := w.instance.cluster.Fetch(ctx, []cluster.Position{u.next}, 0 /* wait */)
+	if err != nil || len(fetched) == 0 {
+		return err
+	}
+	f := &fetched[0]
+	if f.Code == errcode.OffsetOutOfRange {
+		if u.next.Offset < u.p.position { // the start of the log was deleted
+			u.next.Offset = u.p.position
+		} else {
+			u.next.Offset = u.end // the task's own fetch deals with the loss
+		}
+		return nil
+	}
+	if err := cluster.ErrorFor(f.Code, "read %v", f.TopicPartition); err != nil {
+		return err
+	}
+	batches, next, err := f.CommittedBatches(u.next)
+	if err != nil {
+		return err
+	}
+	for _, b := range batches {
+		if err := u.addBatch(b); err != nil {
+			return err
+		}
+	}
+	w.progressed = w.progressed || next.Offset > u.next.Offset
+	u.next.Offset = next.Offset
+	return nil
+}
+
+// addBatch returns only the errors that may pass. The task reports a bad record when it gets there.
+func (u *UnreadRows) addBatch(b record.Batch) error {
+	limit := u.maxKeys()
+	for r, err := range b.Records(u.p.codecs) {
+		if err != nil || r.Offset >= u.end {
+			return nil
+		}
+		if r.Key == nil {
+			continue
+		}
+		err := Try(func() error { return u.add(&r) })
+		if isTemporary(err) {
+			return err
+		}
+		if len(u.rows) > limit {
+			u.sampleMask = u.sampleMask<<1 | 1
+			maps.DeleteFunc(u.rows, func(hash uint64, _ firstRow) bool { return hash&u.sampleMask != 0 })
+		}
+	}
+	return nil
+}
+
+func (u *UnreadRows) add(r *record.Record) error {
+	key, err := u.keyOf(r)
+	if err != nil {
+		return err
+	}
+	hash := maphash.Bytes(u.seed, key)
+	row, isKnown := u.rows[hash]
+	if hash&u.sampleMask != 0 || (!isKnown && r.Value == nil) {
+		return nil
+	}
+	if !isKnown {
+		row = firstRow{offset: r.Offset, time: r.Timestamp}
+	}
+	row.isDeleted = r.Value == nil
+	u.rows[hash] = row
+	return nil
+}
+
+// maxKeys returns the limit for rows, with which all partitions of the table take about Config.CacheBytes.
+func (u *UnreadRows) maxKeys() int {
+	const bytesPerKey, minKeys = 64, 1024
+	i := u.task.worker.instance
+	partitions, _ := i.cachedPartitionCount(u.p.queue.Topic)
+	return max(minKeys, int(i.config.CacheBytes/bytesPerKey/int64(max(1, partitions))))
+}
