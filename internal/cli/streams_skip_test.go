@@ -142,3 +142,63 @@ func TestFailedApplicationStopsAtItsRecord(t *testing.T) {
 	}
 	agedShop{shell: s}.expectTotals(t, "out", "map[a:4]")
 }
+
+// One command covers all partitions, also those that the application has not reached.
+func TestStreamsSkipRange(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for rebalances")
+	}
+	bootstrap := startTestBroker(t)
+	toOneKey := func(in numbers) numbers { return streams.SelectKey(in, func(_, _ string) string { return "all" }) }
+	for name, test := range map[string]struct {
+		build func(in numbers, out string)
+		want  string
+	}{
+		"stateless": {
+			build: func(in numbers, out string) { streams.TryMapValues(in, checkNumber).To(out) },
+			want:  "map[a:1 b:1 c:1]",
+		},
+		"stateful": {build: sumNumbers, want: "map[a:600 b:600 c:600]"},
+		"repartitioned": {
+			build: func(in numbers, out string) { sumNumbers(toOneKey(streams.TryMapValues(in, checkNumber)), out) },
+			want:  "map[all:1800]",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newShell(t, "MOLDAU_BOOTSTRAP="+bootstrap)
+			in, out := name+".in", name+".out"
+			s.mustRun("", "topic", "create", in, out, "-p", "3")
+			for partition, key := range []string{"a", "b", "c"} {
+				s.mustRun(withBadRecords(key), "produce", in, "-K", ":", "-p", strconv.Itoa(partition))
+			}
+			run := func() error {
+				b := streams.NewBuilder().UseJSON()
+				test.build(streams.Source(b, in, serde.String, serde.String), out)
+				return runToEnd(t, b, name, bootstrap)
+			}
+			err := run()
+			advice := regexp.MustCompile("`moldau (streams skip [^`]* --to end)`").FindStringSubmatch(fmt.Sprint(err))
+			if advice == nil {
+				t.Fatalf("the application returned %v", err)
+			}
+			s.expectOutput(advice[1], exitOK, `(?s)in-0 that fail, from offset 0 through 602.*in-1.*in-2`)
+			s.mustRun("", "streams", "lag", name)
+			if err := run(); err != nil {
+				t.Fatal(err)
+			}
+			agedShop{shell: s}.expectTotals(t, out, test.want)
+			s.expectOutput("streams describe "+name, exitOK, `9 skipped`)
+			s.expectOutput(advice[1], exitFailed, `no record that a task has yet to process`)
+
+			s.mustRun("a:bad\na:bad\n", "produce", in, "-K", ":", "-p", "0")
+			skip := "streams skip " + name + " --topic "
+			s.expectOutput(skip+out+" --to end", exitFailed, `has committed an offset for that topic`)
+			s.expectOutput(skip+in+" --offset 603 --to end", exitUsage, `--partition`)
+			s.expectOutput(skip+in+" -p 0 --offset 600 --to 604", exitOK, `from offset 600 through 603`)
+			if err := run(); !strings.Contains(fmt.Sprint(err), "at offset 604") {
+				t.Errorf("at a bad record after the range, the application returned %v", err)
+			}
+		})
+	}
+}

@@ -25,21 +25,38 @@ func Skip(ctx context.Context, cl *admin.Client, a *Application, r SkippedRecord
 	if err := a.checkStopped("skip the record"); err != nil {
 		return err
 	}
-	fetched, err := cl.Kadm.FetchOffsets(ctx, name)
+	ofTopic, err := fetchTopicOffsets(ctx, cl, name, r.Topic)
+	if err != nil {
+		return err
+	}
+	committed := ofTopic[r.Partition]
+	if err := a.checkSkippable(r, committed); err != nil {
+		return err
+	}
+	one := offsetmeta.SkipRange{Start: r.Offset, End: r.Offset + 1}
+	committed.Metadata = offsetmeta.AddSkip(committed.Metadata, one)
+	var offsets kadm.Offsets
+	offsets.Add(committed)
+	return cl.CommitOffsets(ctx, name, offsets)
+}
+
+// fetchTopicOffsets returns the offsets of a group in a topic, with their metadata.
+func fetchTopicOffsets(ctx context.Context, cl *admin.Client, group, topic string) (map[int32]kadm.Offset, error) {
+	fetched, err := cl.Kadm.FetchOffsets(ctx, group)
 	if err == nil {
 		err = fetched.Error()
 	}
 	if err != nil {
-		return admin.GroupError(name, err)
+		return nil, admin.GroupError(group, err)
 	}
-	committed := fetched[r.Topic][r.Partition].Offset
-	if err := a.checkSkippable(r, committed); err != nil {
-		return err
-	}
-	committed.Metadata = offsetmeta.AddSkip(committed.Metadata, r.Offset)
-	var offsets kadm.Offsets
-	offsets.Add(committed)
-	return cl.CommitOffsets(ctx, name, offsets)
+	return fetched.Offsets()[topic], nil
+}
+
+// hasPassed reports whether the task that has committed an offset has processed all records below end.
+func hasPassed(committed kadm.Offset, end int64) bool {
+	// SortInputs commits the offsets of the records that it has stored.
+	hasSortedRecords := parseOffsetEntries(committed.Metadata)[offsetmeta.SortedRecordsEntry] > 0
+	return end <= committed.At && !hasSortedRecords
 }
 
 // checkSkippable returns an error unless the application has yet to process r. committed is its
@@ -55,9 +72,7 @@ func (a *Application) checkSkippable(r SkippedRecord, committed kadm.Offset) err
 		return refuse("no task of Moldau's streams library has committed an offset for that partition",
 			"start the application, and copy the command from its next error")
 	}
-	// SortInputs commits the offsets of the records that it has stored.
-	hasSortedRecords := parseOffsetEntries(committed.Metadata)[offsetmeta.SortedRecordsEntry] > 0
-	if r.Offset < committed.At && !hasSortedRecords {
+	if hasPassed(committed, r.Offset+1) {
 		return refuse(fmt.Sprintf("the application has passed it, and continues at offset %d", committed.At),
 			"if it has stopped again, copy the command from its latest error")
 	}

@@ -15,7 +15,7 @@ import (
 // A record that fails stops the application, unless Config.OnFailure handles it. An operator can
 // continue without a deployment:
 //  1. Before the worker stops, it commits the records that precede the failed one.
-//  2. `moldau streams skip` adds the record's offset to the metadata of the committed offset.
+//  2. `moldau streams skip` adds the record's offset, or a range, to the metadata of the committed offset.
 //  3. When the record fails again, the task skips it, as if Config.OnFailure had said so.
 //
 // Step 3 is exact even if step 1 does not succeed.
@@ -90,29 +90,38 @@ func (i *Instance) skipCommand(in *Input) string {
 		i.config.Application, in.Topic, in.Partition, in.Offset)
 }
 
+// skipRangeCommand returns the command line that lets it skip all records that fail in the topic of in.
+func (i *Instance) skipRangeCommand(in *Input) string {
+	return fmt.Sprintf("moldau streams skip %s --topic %s --to end", i.config.Application, in.Topic)
+}
+
 // hasSkips reports whether `moldau streams skip` has named a record of the task.
 func (t *Task) hasSkips() bool {
-	return slices.ContainsFunc(t.committed, func(o cluster.Offset) bool { return offsetmeta.HasSkips(o.Metadata) })
+	return slices.ContainsFunc(t.committed, func(o cluster.Offset) bool { return len(skipsOf(o)) > 0 })
+}
+
+func skipsOf(o cluster.Offset) []offsetmeta.SkipRange {
+	return offsetmeta.Skips(int64(o.Offset), o.Metadata)
 }
 
 // isSkippedByCommand reports whether `moldau streams skip` has named the record of f.
 func isSkippedByCommand(f Failure) bool {
-	return f.In != nil && !f.isOfGlobalTable() && slices.Contains(f.In.skips, f.In.Offset) && maySkip(f)
-}
-
-// restoreSkips reads the partition's skips from the entries of its committed offset.
-func (p *inputPartition) restoreSkips(committed entries) {
-	for _, offset := range committed.withPrefix(offsetmeta.SkipPrefix) {
-		p.skips = append(p.skips, moldau.Offset(offset))
+	if f.In == nil || f.isOfGlobalTable() || !maySkip(f) {
+		return false
 	}
+	offset := int64(f.In.Offset)
+	return slices.ContainsFunc(f.In.skips, func(r offsetmeta.SkipRange) bool {
+		return r.Start <= offset && offset < r.End
+	})
 }
 
 // addSkipEntries adds the skips whose records may be unprocessed to the entries for a commit.
 func (p *inputPartition) addSkipEntries(to entries) {
 	hasSortedRecords := p.sorter != nil && p.sorter.buffer.count > 0 // they are below the position
-	for _, offset := range p.skips {
-		if offset >= p.position || hasSortedRecords {
-			to[offsetmeta.SkipEntry(int64(offset))] = moldau.Timestamp(offset)
+	for _, r := range p.skips {
+		if r.End > int64(p.position) || hasSortedRecords {
+			name, value := r.Entry()
+			to[name] = moldau.Timestamp(value)
 		}
 	}
 }

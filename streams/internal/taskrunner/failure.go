@@ -116,6 +116,7 @@ func (i *Instance) withRemedy(err error, f Failure) error {
 	}
 	remedy := fmt.Sprintf("inspect the record with `moldau consume %s --partition %d --from %d --max 1`; to continue "+
 		"without it, stop all instances and run `%s`", f.In.Topic, f.In.Partition, f.In.Offset, i.skipCommand(f.In))
+	remedy += fmt.Sprintf(", or `%s` for all records so far that fail", i.skipRangeCommand(f.In))
 	if !hasHandler {
 		remedy += "; set Config.OnFailure to skip such records or send them to a dead letter topic"
 	}

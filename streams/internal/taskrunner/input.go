@@ -7,6 +7,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/offsetmeta"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -54,7 +55,7 @@ type inputPartition struct {
 
 	// skips has the offsets that `moldau streams skip` has named. It does not change once the task is
 	// open, so the goroutines of asynchronous operators may read it.
-	skips []moldau.Offset
+	skips []offsetmeta.SkipRange
 
 	fieldEntries []string // the field names to commit with the offset, shortest first
 }

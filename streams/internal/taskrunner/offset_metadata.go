@@ -271,7 +271,7 @@ func (p *inputPartition) prepareMetadata(ofTask map[string]*moldau.Timestamp) st
 	delete(all, offsetmeta.TableEntry)
 	delete(all, firstEndEntry)
 	delete(all, caughtUpEntry)
-	for name := range all.selectPrefixes(offsetmeta.SkipPrefix, store.PurgeEntryPrefix) {
+	for name := range all.selectPrefixes(offsetmeta.SkipPrefix, offsetmeta.SkipRangePrefix, store.PurgeEntryPrefix) {
 		delete(all, name)
 	}
 	return encodeMetadata(p.time, all, p.committedProgress)

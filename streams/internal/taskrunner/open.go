@@ -158,7 +158,7 @@ func (t *Task) seek(p *inputPartition, bounds cluster.Bounds) {
 			committed = decoded.entries
 		}
 	}
-	p.restoreSkips(committed)
+	p.skips = skipsOf(t.committedOffsetOf(p))
 	// Each commit includes these two for downstream applications, which read this group's offsets
 	// to learn the watermark of an output. The version lets them ignore the offsets that an earlier
 	// topology has left. dependentSinks says which outputs the records of this source can reach.
