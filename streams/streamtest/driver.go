@@ -128,6 +128,7 @@ func New(t testing.TB, topology *streams.Topology, opts ...Option) *Driver {
 		RebalanceTimeout: forever,
 		VerifyUserCode:   true,
 		UnrelatedClock:   true, // timestamps are not compared with the clock
+		LiveInput:        true,
 	}
 	for _, o := range opts {
 		o(d)

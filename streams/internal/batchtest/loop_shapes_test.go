@@ -78,7 +78,7 @@ func loopShapesByRemedy() map[string]map[string]loopShape {
 			"self-join before a lookup": func(s, other valueStream, isFixed bool) valueStream {
 				window := streams.Within(20*time.Millisecond, streams.Grace(0))
 				pairs := streams.Join(directBranch(s, isFixed), byPayee(s), window, pair, streams.Named("pairs"))
-				return enrich(pairs, other.ToTable())
+				return enrich(pairs, other.ToTable(streams.LoadByTime()))
 			},
 		},
 		"Materialized": {
@@ -87,27 +87,28 @@ func loopShapesByRemedy() map[string]map[string]loopShape {
 				if isFixed {
 					opts = append(opts, streams.Materialized("active"))
 				}
-				return enrichTwice(s, other.ToTable().Filter(func(string, int64) bool { return true }, opts...))
+				return enrichTwice(s,
+					other.ToTable(streams.LoadByTime()).Filter(func(string, int64) bool { return true }, opts...))
 			},
 		},
 		"without TimeToLive": {
 			"two lookups in an expiring table": func(s, other valueStream, isFixed bool) valueStream {
 				if isFixed {
-					return enrichTwice(s, other.ToTable())
+					return enrichTwice(s, other.ToTable(streams.LoadByTime()))
 				}
-				return enrichTwice(s, other.ToTable(streams.TimeToLive(time.Hour)))
+				return enrichTwice(s, other.ToTable(streams.TimeToLive(time.Hour), streams.LoadByTime()))
 			},
 		},
 		"its own JoinTable": {
 			"foreign-key join": func(s, other valueStream, isFixed bool) valueStream {
-				rows := other.ToTable()
+				rows := other.ToTable(streams.LoadByTime())
 				if isFixed {
 					return enrichTwice(s, rows)
 				}
 				return enrich(s, joinByPayee(rows, rows))
 			},
 			"join with the groups": func(s, other valueStream, isFixed bool) valueStream {
-				rows := other.ToTable()
+				rows := other.ToTable(streams.LoadByTime())
 				if isFixed {
 					return enrich(enrich(s, rows), groupSizes(rows))
 				}
@@ -150,24 +151,24 @@ func TestOrdinaryTopologiesHaveNoLoop(t *testing.T) {
 	t.Parallel()
 	for name, topology := range map[string]func(s, other valueStream) valueStream{
 		"foreign-key join before a processor": func(s, other valueStream) valueStream {
-			return inProcessor(joinByPayee(s.ToTable(), other.ToTable()).ToStream(), "folds")
+			return inProcessor(joinByPayee(s.ToTable(), other.ToTable(streams.LoadByTime())).ToStream(), "folds")
 		},
 		"foreign-key join before an aggregation": func(s, other valueStream) valueStream {
-			return sumsByPayee(joinByPayee(s.ToTable(), other.ToTable()).ToStream()).ToStream()
+			return sumsByPayee(joinByPayee(s.ToTable(), other.ToTable(streams.LoadByTime())).ToStream()).ToStream()
 		},
 		"foreign-key join before a lookup": func(s, other valueStream) valueStream {
 			rows := s.ToTable()
-			return enrich(joinByPayee(rows, rows).ToStream(), other.ToTable())
+			return enrich(joinByPayee(rows, rows).ToStream(), other.ToTable(streams.LoadByTime()))
 		},
 		"join with the groups before a processor": func(s, _ valueStream) valueStream {
 			return inProcessor(joinOwnGroups(s.ToTable()).ToStream(), "folds")
 		},
 		"lookups in a table and its groups": func(s, other valueStream) valueStream {
-			rows := other.ToTable()
+			rows := other.ToTable(streams.LoadByTime())
 			return enrich(byPayee(enrich(s, rows)), groupSizes(rows))
 		},
 		"merge with an enriched branch": func(s, other valueStream) valueStream {
-			return s.Merge(enrich(byPayee(s), other.ToTable()))
+			return s.Merge(enrich(byPayee(s), other.ToTable(streams.LoadByTime())))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

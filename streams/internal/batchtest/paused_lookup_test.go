@@ -16,7 +16,7 @@ func keepWord[Row any](word string, _ streams.Opt[Row]) string { return word }
 type textLookup func(stream, rows textStream) (joined, ended textStream)
 
 func expiringRows(rows textStream) (table streams.Table[string, string], expired textStream) {
-	table = rows.ToTable(streams.TimeToLive(30*time.Minute), streams.Named("expiring"))
+	table = rows.ToTable(streams.TimeToLive(30*time.Minute), streams.Named("expiring"), streams.LoadByTime())
 	return table, table.ToStream().Filter(func(_, row string) bool { return row == "" })
 }
 

@@ -55,6 +55,7 @@ func (in loopInput) stream(times ...int64) *generatedStream {
 // table returns a table with an update at the given offset in each period of 10 ms.
 func (in loopInput) table(at int64, opts ...streams.TableSourceOption) generatedTable {
 	topic, events := in.addTopic(at)
+	opts = append(opts, streams.LoadByTime()) // the input is a history
 	return generatedTable{Table: streams.TableSource(in.b, topic, serde.String, serde.Int64, opts...), updates: events}
 }
 

@@ -80,6 +80,8 @@ type Config struct {
 	// UnrelatedClock means that the clock or the input is simulated, so that no timestamp counts as
 	// lying in the future.
 	UnrelatedClock bool
+	// LiveInput means that all input counts as written after the start, even if tasks open only later.
+	LiveInput bool
 
 	// Bounded stops the instance at the end of the input that exists when it starts. KeepOpen
 	// leaves the windows at that end open.

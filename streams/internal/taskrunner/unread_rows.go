@@ -78,7 +78,8 @@ func (t *Task) WatchUnreadRows(node, topic string, newKeyOf func(topic string) K
 // openUnreadRows starts or resumes the check of an input, given the offset that it has started from.
 func (t *Task) openUnreadRows(p *inputPartition, committed cluster.Offset) {
 	at := slices.IndexFunc(t.unreadRows, func(u *UnreadRows) bool { return u.topic == p.source.Topic })
-	if at < 0 || t.worker.instance.config.ArrivalOrder {
+	config := &t.worker.instance.config
+	if at < 0 || config.ArrivalOrder || config.LiveInput {
 		return
 	}
 	u := t.unreadRows[at]
