@@ -96,7 +96,7 @@ func (g *globals) load(ctx context.Context, now moldau.Timestamp) error {
 	for _, spec := range g.instance.plan.Globals {
 		t := &GlobalTable{topic: spec.Topic, spec: spec.Store, convert: spec.Convert}
 		err := g.open(ctx, t, now)
-		if t.mismatch != nil && t.mismatch.mayMissTombstones { // no task has seen the rows, and this attempt clears them
+		if t.mismatch != nil && t.mismatch.mayMissTombstones { // no task has seen the rows yet
 			g.instance.log("loading global table again", nil, "topic", t.topic, "reason", t.mismatch.reason)
 			t = &GlobalTable{topic: spec.Topic, spec: spec.Store, convert: spec.Convert}
 			err = g.open(ctx, t, now)
