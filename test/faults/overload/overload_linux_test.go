@@ -123,14 +123,16 @@ func TestBulkLoadOnSlowDisks(t *testing.T) {
 }
 
 func TestAnotherProgramWrites(t *testing.T) {
+	unsynced := []string{"log.flush.interval.messages=1000000000"}
 	for name, c := range map[string]struct {
 		nodes    int
 		configs  []string
 		patience time.Duration // a sync takes about five seconds
 	}{
-		"one node":      {nodes: 1, patience: 15 * time.Second},
-		"synced writes": {nodes: 1, configs: []string{"log.flush.interval.messages=1"}, patience: 40 * time.Second},
-		"three nodes":   {nodes: 3, patience: 15 * time.Second},
+		"one node":              {nodes: 1, patience: 40 * time.Second},
+		"three nodes":           {nodes: 3, patience: 40 * time.Second},
+		"one node, unsynced":    {nodes: 1, configs: unsynced, patience: 15 * time.Second},
+		"three nodes, unsynced": {nodes: 3, configs: unsynced, patience: 15 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			nodes := startCluster(t, c.nodes, asItIs, c.configs...)
