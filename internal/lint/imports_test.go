@@ -324,7 +324,7 @@ var importRules = []importRule{
 	},
 	{
 		layer:          "streams/serde",
-		mayImport:      ".$ streams/internal/jsonutf8",
+		mayImport:      ".$ streams/internal/jsonutf8 internal/kit/jsonvalue",
 		testsMayImport: upToProto + " streams",
 		reason:         "applications use serdes without the rest of the library",
 	},
@@ -509,8 +509,9 @@ var importRules = []importRule{
 	},
 	{
 		imports: "github.com/go-json-experiment/json",
-		onlyIn:  "iceberg internal/connector/postgres internal/client/recordjson internal/web/restproxy",
-		reason:  "the clients that convert records need strict and fast JSON; Go 1.27 has this as encoding/json/v2",
+		onlyIn: "iceberg internal/connector/postgres internal/client/recordjson internal/kit/jsonvalue " +
+			"internal/web/restproxy",
+		reason: "the clients that convert records need strict and fast JSON; Go 1.27 has this as encoding/json/v2",
 	},
 	{
 		imports: "github.com/goccy/go-json",

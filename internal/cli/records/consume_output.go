@@ -39,8 +39,9 @@ session: or window-store: before the format of its inner key.
 such as plain Protobuf. latest is the latest version of the subject TOPIC-value.
 
 --filter is a jq expression on .key, .value, .headers, .topic, .partition, .offset and
-.timestamp, which are always decoded for it. --max counts the records that pass. With
---group, the offsets of the others are committed too.`
+.timestamp, which are always decoded for it. .valueFormat and .valueSchema, and the same
+for keys, say how. --max counts the records that pass. With --group, the offsets of the
+others are committed too.`
 
 func (o *outputOptions) register(cmd *cobra.Command) {
 	f := cmd.Flags()
@@ -131,18 +132,27 @@ func recordWriter(ctx context.Context, c *command.CLI, o outputOptions) (recordW
 }
 
 func (p *recordPrinter) append(ctx context.Context, dst []byte, r *kgo.Record) ([]byte, error) {
-	// A header can name the schema of data that looks like text.
-	mayBeEncoded := p.isImplied && (len(r.Headers) > 0 || !recordjson.IsText(r.Value))
-	isDecoded := p.isRequested || mayBeEncoded
 	var record recordjson.Record
-	if isDecoded || !p.filter.IsEmpty() {
-		var err error
+	var err error
+	if !p.filter.IsEmpty() {
 		if record, err = p.decodeAndFilter(ctx, r); err != nil {
 			return dst, err
 		}
 	}
-	if !isDecoded {
+	// A header can name the schema of data that looks like text.
+	isDecoded := p.isRequested || (p.isImplied && (len(r.Headers) > 0 || !recordjson.IsText(r.Value)))
+	if isDecoded && p.filter.IsEmpty() {
+		if record, err = p.decodeAndFilter(ctx, r); err != nil {
+			return dst, err
+		}
+	}
+	switch {
+	case isDecoded && p.isJSON:
+		record = record.Complete()
+	case p.isJSON:
 		record = recordjson.Exact(r)
+	case !isDecoded:
+		record = recordjson.Record{Source: r, Key: recordjson.Field{Bytes: r.Key}, Value: recordjson.Field{Bytes: r.Value}}
 	}
 	if p.isJSON {
 		p.identifier.Identify(ctx, &record)
@@ -159,7 +169,7 @@ func (p *recordPrinter) append(ctx context.Context, dst []byte, r *kgo.Record) (
 }
 
 func (p *recordPrinter) decodeAndFilter(ctx context.Context, r *kgo.Record) (recordjson.Record, error) {
-	record := p.decoder.Decode(ctx, r)
+	record := p.decoder.Skim(ctx, r)
 	if err := record.SchemaError(); errors.Is(err, recordjson.ErrNamedSchema) {
 		hint := "name a schema that is in the registry; see: moldau schema list"
 		return record, &admin.Error{Message: err.Error(), Hint: hint, Err: err}

@@ -6,13 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"sync"
-	"unicode"
 	"unicode/utf8"
 
 	"github.com/go-json-experiment/json/jsontext"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/jsonvalue"
 	"github.com/moldau/moldau/streams/serde"
 	"github.com/moldau/moldau/streams/serde/registry"
 )
@@ -35,7 +35,11 @@ type Decoder struct {
 
 // Decode decodes the key and the value of r. Data that does not fit its format is left as Base64,
 // with the reason in Field.Err.
-func (d *Decoder) Decode(ctx context.Context, r *kgo.Record) Record {
+func (d *Decoder) Decode(ctx context.Context, r *kgo.Record) Record { return d.Skim(ctx, r).Complete() }
+
+// Skim is like Decode, but leaves JSON without a schema as Text. Filters and expressions give the same
+// results as after Decode, and parse only what they need. The JSON form needs [Record.Complete].
+func (d *Decoder) Skim(ctx context.Context, r *kgo.Record) Record {
 	headers := serdeHeaders(r)
 	// The records of the coordinators' topics have their own decoding, unless the user has chosen a
 	// format.
@@ -55,6 +59,21 @@ func serdeHeaders(r *kgo.Record) serde.Headers {
 		headers[i] = moldau.Header{Key: []byte(h.Key), Value: h.Value}
 	}
 	return headers
+}
+
+// Complete finishes the decoding of a skimmed record.
+func (r Record) Complete() Record {
+	return Record{Source: r.Source, Key: r.Key.complete(), Value: r.Value.complete()}
+}
+
+func (f Field) complete() Field {
+	if !f.mayBeJSON {
+		return f
+	}
+	if decoded := decodePlain(JSON, f.Bytes); decoded.Err == nil {
+		return decoded
+	}
+	return Field{Bytes: f.Bytes, Format: Text}
 }
 
 // RegistryError returns the error of a key or value that could not be decoded because the registry is
@@ -81,8 +100,10 @@ func (e DataError) Unwrap() error { return e.error }
 // SchemaError returns the error of a key or value that has a schema ID and is not decoded, for whatever
 // reason, or nil. A filter cannot see its fields.
 func (r Record) SchemaError() error {
-	if err, ok := errors.AsType[schemaError](errors.Join(r.Key.Err, r.Value.Err)); ok {
-		return err
+	for _, err := range []error{r.Key.Err, r.Value.Err} {
+		if cause, ok := errors.AsType[schemaError](err); ok {
+			return cause
+		}
 	}
 	return nil
 }
@@ -123,7 +144,7 @@ func (d *Decoder) detect(ctx context.Context, c serde.Context, b []byte) Field {
 
 func (d *Decoder) detectUnwindowed(ctx context.Context, c serde.Context, b []byte) Field {
 	if _, ok := registry.SchemaIDOf(c, b); !ok || d.Schemas == nil {
-		return Detect(b)
+		return skim(b)
 	}
 	a := allowance{failuresMax: d.FailedLookupsMax}
 	// Data of this size may be an integer that only looks like a schema ID, so its failed lookups
@@ -144,18 +165,16 @@ func (d *Decoder) detectUnwindowed(ctx context.Context, c serde.Context, b []byt
 }
 
 // Detect decodes b as JSON, text or an integer if it looks like one.
-func Detect(b []byte) Field {
+func Detect(b []byte) Field { return skim(b).complete() }
+
+func skim(b []byte) Field {
 	if b == nil {
 		return Field{}
 	}
 	if IsText(b) {
 		trimmed := bytes.TrimSpace(b)
-		if bytes.HasPrefix(trimmed, []byte("{")) || bytes.HasPrefix(trimmed, []byte("[")) {
-			if f := decodePlain(JSON, b); f.Err == nil {
-				return f
-			}
-		}
-		return Field{Bytes: b, Format: Text}
+		isContainer := len(trimmed) > 0 && (trimmed[0] == '{' || trimmed[0] == '[')
+		return Field{Bytes: b, Format: Text, mayBeJSON: isContainer}
 	}
 	// Hashes and floating-point numbers have the sizes of integers, but use their first byte.
 	isSmall := b[0] == 0 || b[0] == 0xff
@@ -166,15 +185,6 @@ func Detect(b []byte) Field {
 		return decodePlain(Int64, b)
 	}
 	return Field{Bytes: b, Format: Base64}
-}
-
-// IsText reports whether b is UTF-8 without control characters other than white space.
-func IsText(b []byte) bool {
-	for len(b) > 0 && b[0] >= ' ' && b[0] <= '~' { // printable ASCII needs no decoding
-		b = b[1:]
-	}
-	isControl := func(r rune) bool { return unicode.IsControl(r) && !unicode.IsSpace(r) }
-	return utf8.Valid(b) && !bytes.ContainsFunc(b, isControl)
 }
 
 func undecoded(b []byte, err error) Field { return Field{Bytes: b, Format: Base64, Err: err} }
@@ -223,24 +233,26 @@ const depthMax = 1000
 // compact checks text and removes its white space.
 func compact(text []byte) ([]byte, error) {
 	if !utf8.Valid(text) {
-		return nil, errNotUTF8
+		return nil, jsonvalue.ErrNotUTF8
 	}
 	out := jsontext.Value(bytes.Clone(text))
 	if err := out.Compact(); err != nil {
 		return nil, fmt.Errorf("the data is not valid JSON: %w", err)
 	}
-	mayBeTooDeep := len(text) > depthMax
-	if mayBeTooDeep && depthOf(text) > depthMax {
+	if isTooDeep(text) {
 		return nil, fmt.Errorf("the data is nested more than %d levels deep", depthMax)
 	}
 	return out, nil
 }
 
-// depthOf returns the nesting depth of valid JSON.
-func depthOf(text []byte) (deepest int) {
+// isTooDeep reports whether valid JSON is nested more than depthMax levels deep.
+func isTooDeep(text []byte) bool {
+	if len(text) <= depthMax || bytes.Count(text, []byte("{"))+bytes.Count(text, []byte("[")) <= depthMax {
+		return false
+	}
 	depth := 0
 	inString := false
-	for i := 0; i < len(text); i++ {
+	for i := 0; i < len(text) && depth <= depthMax; i++ {
 		switch c := text[i]; {
 		case c == '\\':
 			i++
@@ -249,10 +261,9 @@ func depthOf(text []byte) (deepest int) {
 		case inString:
 		case c == '[' || c == '{':
 			depth++
-			deepest = max(deepest, depth)
 		case c == ']' || c == '}':
 			depth--
 		}
 	}
-	return deepest
+	return depth > depthMax
 }

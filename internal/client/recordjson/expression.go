@@ -1,74 +1,81 @@
 package recordjson
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
-	"errors"
-	"fmt"
-	"time"
 
 	"github.com/itchyny/gojq"
+
+	"github.com/moldau/moldau/internal/kit/jsonvalue"
 )
 
 // Expression computes a value from a record. It is safe for concurrent use.
-type Expression struct{ code *gojq.Code }
+type Expression struct {
+	code      *gojq.Code
+	selection jsonvalue.Selection // the parts of the input on which its results depend
+}
 
 // NewExpression compiles an expression in a subset of jq: paths, constants, operators, conditionals
 // and some functions. Its input has the members topic, partition, offset, timestamp, key and value
-// of the JSON form, and headers as an object with the last value of each. Binary data is a string
-// in base64.
-func NewExpression(text string) (*Expression, error) {
-	code, err := compileExpression(text)
-	if err != nil {
-		return nil, err
-	}
-	return &Expression{code}, nil
+// of the JSON form with the formats and schemas of these two, and headers as an object with the last
+// value of each. Binary data is a string in base64.
+func NewExpression(text string) (*Expression, error) { return compileExpression(text) }
+
+// Expressions computes several values from a record, which it parses once. It is safe for concurrent use.
+type Expressions struct {
+	list      []*Expression
+	selection jsonvalue.Selection
 }
 
+// Combine returns the Expressions for a list, which may be empty.
+func Combine(list ...*Expression) Expressions {
+	needs := new(need)
+	for _, e := range list {
+		needs.add(e.selection)
+	}
+	return Expressions{list: list, selection: needs.toSelection()}
+}
+
+// IsEmpty reports whether there is no expression.
+func (es Expressions) IsEmpty() bool { return len(es.list) == 0 }
+
 // Evaluate returns the first result of each expression that is not null: a string as it is, another
-// value as JSON, and "" if there is none.
-func Evaluate(ctx context.Context, r Record, expressions []*Expression) ([]string, error) {
-	if len(expressions) == 0 {
+// value as JSON, and nil if there is none. r may be skimmed.
+func (es Expressions) Evaluate(ctx context.Context, r Record) ([][]byte, error) {
+	if es.IsEmpty() {
 		return nil, nil
 	}
-	input, err := expressionInput(r)
+	in, err := newInput(&r, es.selection)
 	if err != nil {
 		return nil, err
 	}
-	texts := make([]string, len(expressions))
-	for i, e := range expressions {
-		result, err := e.find(ctx, input, func(v any) bool { return v != nil })
+	texts := make([][]byte, len(es.list))
+	for i, e := range es.list {
+		result, err := e.find(ctx, in, func(v any) bool { return v != nil })
 		if err != nil {
 			return nil, err
 		}
-		if text, ok := result.(string); ok || result == nil {
-			texts[i] = text
-			continue
+		switch result := result.(type) {
+		case nil:
+		case string:
+			texts[i] = []byte(result)
+		default:
+			if texts[i], err = gojq.Marshal(result); err != nil {
+				return nil, err
+			}
 		}
-		text, err := gojq.Marshal(result)
-		if err != nil {
-			return nil, err
-		}
-		texts[i] = string(text)
 	}
 	return texts, nil
 }
 
-// evaluationTimeMax limits the time of an expression for one record.
-const evaluationTimeMax = 5 * time.Second
-
-var errTooSlow = fmt.Errorf("the expression takes more than %v for one record", evaluationTimeMax)
-
 // find returns the first result that is wanted, or nil. An error of jq ends the results.
-func (e *Expression) find(ctx context.Context, input any, isWanted func(any) bool) (any, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, evaluationTimeMax, errTooSlow)
-	defer cancel()
-	results := e.code.RunWithContext(ctx, input)
+func (e *Expression) find(ctx context.Context, in input, isWanted func(any) bool) (any, error) {
+	limit := newTimeLimit(ctx, in.bytes)
+	defer limit.stop()
+	results := e.code.RunWithContext(limit, in.members)
 	for {
 		result, ok := results.Next()
-		if ctx.Err() != nil {
-			return nil, context.Cause(ctx)
+		if limit.Err() != nil {
+			return nil, context.Cause(limit.Context)
 		}
 		if _, failed := result.(error); failed || !ok {
 			return nil, nil
@@ -77,33 +84,4 @@ func (e *Expression) find(ctx context.Context, input any, isWanted func(any) boo
 			return result, nil
 		}
 	}
-}
-
-func expressionInput(r Record) (map[string]any, error) {
-	headers := make(map[string]any, len(r.Source.Headers))
-	for _, h := range r.Source.Headers {
-		headers[h.Key], _ = rawField(h.Value).parsed() // only JSON can fail
-	}
-	key, keyErr := r.Key.parsed()
-	value, valueErr := r.Value.parsed()
-	return map[string]any{
-		"topic":     r.Source.Topic,
-		"partition": int(r.Source.Partition),
-		"offset":    int(r.Source.Offset),
-		"timestamp": int(r.Source.Timestamp.UnixMilli()),
-		"key":       key,
-		"value":     value,
-		"headers":   headers,
-	}, errors.Join(keyErr, valueErr)
-}
-
-// parsed returns f as the values of package json, with exact numbers.
-func (f Field) parsed() (v any, err error) {
-	if f.Format == Text {
-		return string(f.Bytes), nil
-	}
-	decoder := json.NewDecoder(bytes.NewReader(f.appendValue(nil)))
-	decoder.UseNumber()
-	err = decoder.Decode(&v)
-	return v, err
 }

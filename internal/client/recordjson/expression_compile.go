@@ -35,7 +35,7 @@ const (
 //
 // Comparisons differ from jq, which orders values by their type first. There, a missing field is less
 // than every number, and a 64-bit integer of Protobuf, which is a string in JSON, is greater.
-func compileExpression(text string) (*gojq.Code, error) {
+func compileExpression(text string) (*Expression, error) {
 	if len(text) > expressionBytesMax {
 		return nil, fmt.Errorf("it has more than %d bytes", expressionBytesMax)
 	}
@@ -49,15 +49,21 @@ func compileExpression(text string) (*gojq.Code, error) {
 	if err := checkRoot(query); err != nil {
 		return nil, err
 	}
+	needs := new(need)
+	needs.follow(query).takeWhole()
 	if err := restrict(query); err != nil {
 		return nil, err
 	}
 	// restrict has inserted calls of these functions. The numbers are the least and the most
 	// arguments of each.
-	return gojq.Compile(query,
+	code, err := gojq.Compile(query,
 		gojq.WithFunction("_compare", 3, 3, compare),
 		gojq.WithFunction("_fromdate", 0, 0, fromDate),
 		gojq.WithFunction("_operand", 0, 0, operand))
+	if err != nil {
+		return nil, err
+	}
+	return &Expression{code: code, selection: needs.toSelection()}, nil
 }
 
 // syntaxHint translates an unexpected token that comes from another language. It may return "".
@@ -93,8 +99,7 @@ func checkRoot(q *gojq.Query) error {
 		return checkRoot(q.Term.Func.Args[0])
 	}
 	// The name is empty for an index in brackets or quotes.
-	members := []string{"", "topic", "partition", "offset", "timestamp", "key", "value", "headers"}
-	if index := q.Term.Index; index != nil && !slices.Contains(members, index.Name) {
+	if index := q.Term.Index; index != nil && index.Name != "" && !slices.Contains(inputMembers, index.Name) {
 		return fmt.Errorf("a record has no .%s; for a field of its value, write .value.%[1]s", index.Name)
 	}
 	return checkRoot(q.Term.Query)

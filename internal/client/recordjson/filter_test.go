@@ -3,7 +3,7 @@ package recordjson
 import (
 	"context"
 	"fmt"
-	"slices"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -12,7 +12,7 @@ import (
 )
 
 func order(t *testing.T) Record {
-	return new(Decoder).Decode(t.Context(), &kgo.Record{
+	return new(Decoder).Skim(t.Context(), &kgo.Record{
 		Topic:     "orders",
 		Offset:    7,
 		Timestamp: time.UnixMilli(newYear),
@@ -47,6 +47,8 @@ func TestExpressions(t *testing.T) {
 		`.value.items[-1].sku | IN("Y2", "Z")`:                     true,
 		`select(.value.currency | test("^e"; "i"))`:                true,
 		`.timestamp / 1000 == ("2026-01-01T00:00:00Z" | fromdate)`: true,
+		`.valueFormat == "json" and .keyFormat == "text"`:          true,
+		`.valueSchema`:                                             false,
 		`"x" * 1000000000`:                                         false,
 		`99999999` + strings.Repeat(" | . * .", 60):                false,
 	} {
@@ -142,8 +144,9 @@ func TestEvaluate(t *testing.T) {
 	for _, text := range strings.Fields(".value.currency .value.id .value.paid .value.items[0] .value.none .key.none") {
 		columns = append(columns, must(NewExpression(text)))
 	}
-	got := must(Evaluate(t.Context(), order(t), columns))
-	if want := []string{"EUR", "9007199254740993", "false", `{"sku":"X1"}`, "", ""}; !slices.Equal(got, want) {
+	got := must(Combine(columns...).Evaluate(t.Context(), order(t)))
+	want := [][]byte{[]byte("EUR"), []byte("9007199254740993"), []byte("false"), []byte(`{"sku":"X1"}`), nil, nil}
+	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

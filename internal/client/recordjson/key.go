@@ -15,6 +15,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau/internal/kit/jsonvalue"
 	"github.com/moldau/moldau/streams/serde/registry"
 )
 
@@ -33,8 +34,8 @@ type Key struct {
 // NewKey returns the Key for text, which must not be empty. d decodes the keys of records.
 func NewKey(text string, d *Decoder) *Key {
 	k := &Key{text: []byte(text), value: text, decoder: d, encoder: Encoder{Schemas: d.Schemas}}
-	if json.Valid(k.text) {
-		k.value = comparableValue(k.text)
+	if value, err := jsonvalue.Parse(k.text); err == nil {
+		k.value = quoteNumbers(value)
 	}
 	k.integers = integerForms(text)
 	k.binary = slices.Clone(k.integers) // first, because eight digits are also hex
@@ -102,7 +103,8 @@ func (k *Key) equalsJSON(f Field) bool {
 		return false
 	}
 	equals := func(value any) bool { return value == any(string(k.text)) || reflect.DeepEqual(value, k.value) }
-	value := comparableValue(f.JSON)
+	value, _ := jsonvalue.Parse(f.JSON) // decoded JSON is valid
+	value = quoteNumbers(value)
 	fields, _ := value.(map[string]any)
 	if len(fields) == 2 && fields["schema"] != nil && equals(fields["payload"]) { // Kafka Connect's JsonConverter
 		return true
@@ -117,15 +119,7 @@ func (k *Key) equalsJSON(f Field) bool {
 	return equals(value)
 }
 
-// comparableValue parses valid JSON. Numbers become strings, as Protobuf writes its 64-bit integers.
-func comparableValue(text []byte) any {
-	var value any
-	d := json.NewDecoder(bytes.NewReader(text))
-	d.UseNumber()
-	_ = d.Decode(&value) // the text is valid
-	return quoteNumbers(value)
-}
-
+// quoteNumbers turns numbers into strings, as Protobuf writes its 64-bit integers.
 func quoteNumbers(value any) any {
 	switch v := value.(type) {
 	case json.Number:

@@ -11,10 +11,9 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/moldau/moldau/internal/kit/jsonvalue"
 	"github.com/moldau/moldau/streams/serde"
 )
-
-var errNotUTF8 = errors.New("the data is not valid UTF-8")
 
 // decodePlain decodes b in a format that has neither a schema nor a window.
 func decodePlain(format Format, b []byte) Field {
@@ -29,7 +28,7 @@ func decodePlain(format Format, b []byte) Field {
 	case Base64: // as for Text, the JSON form is made from f.Bytes only when it is needed
 	case Text:
 		if !utf8.Valid(b) {
-			err = errNotUTF8
+			err = jsonvalue.ErrNotUTF8
 		}
 	case JSON:
 		f.JSON, err = compact(b)
@@ -87,13 +86,14 @@ func marshalFloat[F float32 | float64](v F) ([]byte, error) {
 // encodePlain encodes text in a format that has neither a schema nor a window. The result is not nil
 // without an error.
 func encodePlain(format Format, text []byte) ([]byte, error) {
+	if format == JSON {
+		_, err := compact(text)
+		return text, err
+	}
 	word := strings.TrimSpace(string(text))
 	switch format {
 	case "", Auto, Raw, Text:
 		return append([]byte{}, text...), nil
-	case JSON:
-		_, err := compact(text)
-		return text, err
 	case Base64:
 		return base64.StdEncoding.AppendDecode([]byte{}, []byte(word))
 	case Hex:

@@ -37,6 +37,9 @@ type Field struct {
 	// Err says why the data is left as Base64 although a format was chosen or it appears to have a
 	// schema. It wraps serde.ErrTemporary if the registry is unavailable or denies access.
 	Err error
+
+	// mayBeJSON marks Text that Decoder.Skim has not checked for being JSON.
+	mayBeJSON bool
 }
 
 // Exact returns r without decoding, so that its JSON form keeps every byte.

@@ -89,6 +89,7 @@ func (d *Decoder) decodeWindowed(
 
 // wrap returns the windowed key b, whose inner key has been decoded.
 func (l windowLayout) wrap(inner Field, b []byte) Field {
+	inner = inner.complete()
 	suffix := b[len(inner.Bytes):]
 	key := windowedKey{Key: inner.appendValue(nil), Start: marshalTime(millisAt(suffix))}
 	switch l {

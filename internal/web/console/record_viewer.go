@@ -38,7 +38,7 @@ type recordViewer struct {
 	query          recordQuery
 	decoder        recordjson.Decoder
 	search, filter *recordjson.Filter
-	columns        []*recordjson.Expression
+	columns        recordjson.Expressions
 	largeDecodes   *fair.Turns // lets users take turns at JSON over largeBytes
 	user           string
 	undecoded      atomic.Int64 // records that failed the filters and could not be decoded
@@ -71,13 +71,15 @@ func (c *Console) newRecordViewer(s *session, q recordQuery) (_ *recordViewer, e
 	if len(q.Columns) > columnsMax {
 		return nil, fmt.Errorf("a list can have at most %d columns", columnsMax)
 	}
+	var columns []*recordjson.Expression
 	for _, text := range q.Columns {
 		column, err := recordjson.NewExpression(text)
 		if err != nil {
 			return nil, fmt.Errorf("invalid column %.40s: %w", text, err)
 		}
-		v.columns = append(v.columns, column)
+		columns = append(columns, column)
 	}
+	v.columns = recordjson.Combine(columns...)
 	return v, nil
 }
 
@@ -100,7 +102,7 @@ func (v *recordViewer) match(ctx context.Context, r admin.Record) (record, bool,
 	if v.key != nil && !v.matchKey(ctx, r) {
 		return record{}, false, nil
 	}
-	decoded := v.decoder.Decode(ctx, r.ToKafka(v.query.Name))
+	decoded := v.decoder.Skim(ctx, r.ToKafka(v.query.Name))
 	passes, err := v.search.Match(ctx, decoded)
 	if passes {
 		passes, err = v.applyExpressions(ctx, decoded, &out)
@@ -112,7 +114,7 @@ func (v *recordViewer) match(ctx context.Context, r admin.Record) (record, bool,
 	if !passes || err != nil {
 		return record{}, false, err
 	}
-	v.show(decoded, &out)
+	v.show(decoded.Complete(), &out)
 	return out, true, nil
 }
 
@@ -131,8 +133,11 @@ func (v *recordViewer) matchKey(ctx context.Context, r admin.Record) bool {
 
 // applyExpressions evaluates the filter, and the columns of a record that passes it.
 func (v *recordViewer) applyExpressions(ctx context.Context, r recordjson.Record, out *record) (bool, error) {
-	if v.filter.IsEmpty() && len(v.columns) == 0 {
+	if v.filter.IsEmpty() && v.columns.IsEmpty() {
 		return true, nil
+	}
+	if len(r.Key.Bytes)+len(r.Value.Bytes) > largeBytes {
+		r = r.Complete() // tells JSON from other text
 	}
 	size := len(r.Key.JSON) + len(r.Value.JSON)
 	// The record is too large to evaluate or to decode, or its schema was not looked up because too
@@ -151,9 +156,9 @@ func (v *recordViewer) applyExpressions(ctx context.Context, r recordjson.Record
 	if passes, err := v.filter.Match(ctx, r); !passes {
 		return false, err
 	}
-	texts, err := recordjson.Evaluate(ctx, r, v.columns)
+	texts, err := v.columns.Evaluate(ctx, r)
 	for _, text := range texts {
-		out.Columns = append(out.Columns, validPrefix([]byte(text), columnBytes))
+		out.Columns = append(out.Columns, validPrefix(text, columnBytes))
 	}
 	return true, err
 }

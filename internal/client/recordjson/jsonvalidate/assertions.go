@@ -1,6 +1,7 @@
 package jsonvalidate
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -21,8 +22,7 @@ import (
 // Their factors and divisors are rough weights of the work, such as the bytes that make one step.
 
 // checkAssertion checks a keyword that has no subschema. It ignores unknown ones.
-func (v *validation) checkAssertion(n *node, keyword string, value any) *violation {
-	argument := n.members[keyword]
+func (v *validation) checkAssertion(n *node, keyword string, argument *node, value any) *violation {
 	switch keyword {
 	case "type":
 		return v.checkType(argument, value)
@@ -77,6 +77,15 @@ func typeOf(value any) string {
 
 func (v *validation) checkType(types *node, value any) *violation {
 	v.spend(len(types.items))
+	allows := func(name string) bool {
+		return types.text() == name || slices.ContainsFunc(types.items, func(n *node) bool { return n.text() == name })
+	}
+	if allows(typeOf(value)) {
+		return nil
+	}
+	if number, ok := value.(json.Number); ok && allows("integer") && v.isInteger(number) {
+		return nil
+	}
 	names := []string{types.text()}
 	if types.items != nil {
 		names = nil
@@ -84,21 +93,44 @@ func (v *validation) checkType(types *node, value any) *violation {
 	for _, item := range types.items {
 		names = append(names, item.text())
 	}
-	if slices.Contains(names, typeOf(value)) {
-		return nil
-	}
-	if number, ok := value.(json.Number); ok && slices.Contains(names, "integer") && v.exact(number).IsInt() {
-		return nil
-	}
 	return violated("has the type %s instead of %.80s", typeOf(value), strings.Join(names, " or "))
 }
 
-func (v *validation) checkAmong(allowed []*node, value any) *violation {
-	text := string(v.appendCanonical(nil, value))
-	for _, candidate := range allowed {
-		if v.spend(1) && string(v.appendCanonical(nil, candidate.value)) == text {
-			return nil
+// plainNumberBytesMax is the size up to which numbers are tested without their exact values.
+const plainNumberBytesMax = 24
+
+func (v *validation) isInteger(number json.Number) bool {
+	hasOnlyDigits := len(number) <= plainNumberBytesMax && !strings.ContainsAny(string(number), ".eE")
+	return hasOnlyDigits || v.exact(number).IsInt()
+}
+
+// compareNumbers needs the exact values only if the nearest floats are equal. Rounding keeps an order.
+func (v *validation) compareNumbers(a, b json.Number) int {
+	if a == b {
+		return 0
+	}
+	if max(len(a), len(b)) <= plainNumberBytesMax {
+		x, errX := a.Float64()
+		y, errY := b.Float64()
+		if errX == nil && errY == nil && x != y {
+			return cmp.Compare(x, y)
 		}
+	}
+	return v.exact(a).Cmp(v.exact(b))
+}
+
+func (v *validation) checkAmong(allowed []*node, value any) *violation {
+	var isSame func(candidate *node) bool
+	if text, ok := value.(string); ok {
+		isSame = func(candidate *node) bool { return v.spend(1+len(text)/64) && candidate.value == value }
+	} else {
+		text := string(v.appendCanonical(nil, value))
+		isSame = func(candidate *node) bool {
+			return v.spend(1) && string(v.appendCanonical(nil, candidate.value)) == text
+		}
+	}
+	if slices.ContainsFunc(allowed, isSame) {
+		return nil
 	}
 	return violated("is not among the allowed values")
 }
@@ -191,7 +223,7 @@ func (v *validation) checkLimit(n *node, keyword string, number json.Number, isL
 	if !ok {
 		return nil
 	}
-	excess := v.exact(number).Cmp(v.exact(limit))
+	excess := v.compareNumbers(number, limit)
 	if isLower {
 		excess = -excess
 	}

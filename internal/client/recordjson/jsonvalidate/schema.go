@@ -5,16 +5,14 @@
 package jsonvalidate
 
 import (
-	"bytes"
 	"cmp"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"net/url"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/moldau/moldau/internal/kit/jsonvalue"
 	"github.com/moldau/moldau/streams/serde/registry"
 )
 
@@ -38,14 +36,19 @@ func New(s registry.Schema) (func(document []byte) error, error) {
 		}
 	}
 	return func(document []byte) error {
-		value, err := parse(document)
+		value, err := jsonvalue.Parse(document)
 		if err != nil {
 			return fmt.Errorf("the data is not valid JSON: %w", err)
 		}
 		// The budget of a validation grows with the document. A step is a small, fixed amount of
 		// work.
 		const stepsMin, stepsPerByte = 200_000, 100
-		v := validation{set: set, budget: stepsMin + stepsPerByte*len(document)}
+		const usualDepth = 8
+		v := validation{
+			set:    set,
+			budget: stepsMin + stepsPerByte*len(document),
+			scope:  make([]*resource, 0, usualDepth),
+		}
 		_, broken := v.check(root, value)
 		if v.err != nil {
 			return fmt.Errorf("the document cannot be validated: %w", v.err)
@@ -57,23 +60,13 @@ func New(s registry.Schema) (func(document []byte) error, error) {
 	}, nil
 }
 
-func parse(text []byte) (v any, err error) {
-	decoder := json.NewDecoder(bytes.NewReader(text))
-	decoder.UseNumber()
-	if err := decoder.Decode(&v); err != nil {
-		return nil, err
-	}
-	if len(bytes.TrimSpace(text[decoder.InputOffset():])) > 0 {
-		return nil, errors.New("text follows the value")
-	}
-	return v, nil
-}
-
 // schemaSet is a schema with its references.
 type schemaSet struct {
 	resources map[string]*resource // by URL
 	named     map[string]*node     // the references
 	patterns  patterns
+	// hasUnevaluated means that some schema needs to know which members others have checked.
+	hasUnevaluated bool
 }
 
 // resource is a document, or a part of one that has an $id.
@@ -114,7 +107,7 @@ func (n *node) text() string {
 func (n *node) isTrue() bool { return n != nil && n.value == true }
 
 func (s *schemaSet) add(name, text string) (*node, error) {
-	value, err := parse([]byte(text))
+	value, err := jsonvalue.Parse([]byte(text))
 	if err != nil {
 		return nil, fmt.Errorf("invalid JSON schema: %w", err)
 	}
@@ -176,6 +169,7 @@ func (s *schemaSet) newNode(value any, r *resource, p position) *node {
 			n.keys = append(n.keys, key)
 		}
 		slices.Sort(n.keys)
+		s.hasUnevaluated = s.hasUnevaluated || n.get("unevaluatedProperties") != nil || n.get("unevaluatedItems") != nil
 	}
 	return n
 }

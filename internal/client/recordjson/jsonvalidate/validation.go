@@ -48,7 +48,8 @@ func (v *violation) Error() string {
 	return fmt.Sprintf("%s %s", cmp.Or(path.String(), "the document"), v.message)
 }
 
-// evaluated holds the names of the properties, or the indexes of the items, that a schema has checked.
+// evaluated holds the names of the properties, or the indexes of the items, that a schema has checked. It
+// is nil if no schema asks for them.
 type evaluated map[string]bool
 
 // abort ends the validation without a verdict. The first cause counts.
@@ -76,7 +77,10 @@ func (v *validation) check(n *node, value any) (evaluated, *violation) {
 	}
 	v.scope = append(v.scope, n.resource)
 	defer func() { v.scope = v.scope[:len(v.scope)-1] }()
-	seen := evaluated{}
+	var seen evaluated
+	if v.set.hasUnevaluated {
+		seen = evaluated{}
+	}
 	if n.resource.isLegacy && n.get("$ref").text() != "" { // up to draft 7, a $ref hides the other keywords
 		return seen, v.checkReference(n, "$ref", value, seen)
 	}
@@ -117,7 +121,9 @@ func (v *validation) checkPart(n *node, name string, value any, seen evaluated) 
 		broken.reversedPath = append(broken.reversedPath, name)
 		return broken
 	}
-	seen[name] = true
+	if seen != nil {
+		seen[name] = true
+	}
 	return nil
 }
 
@@ -141,7 +147,7 @@ func (v *validation) checkKeyword(n *node, keyword string, value any, seen evalu
 	case "dependencies", "dependentRequired", "dependentSchemas":
 		return v.checkDependencies(argument, value, seen)
 	}
-	return v.checkAssertion(n, keyword, value)
+	return v.checkAssertion(n, keyword, argument, value)
 }
 
 func (v *validation) checkReference(n *node, keyword string, value any, seen evaluated) *violation {
@@ -180,7 +186,7 @@ func (v *validation) dynamicTarget(target *node, reference string) *node {
 
 func (v *validation) checkBranches(keyword string, branches []*node, value any, seen evaluated) *violation {
 	matches := 0
-	deepest := violated("matches no branch of %s", keyword)
+	deepest := &violation{message: "matches no branch of " + keyword}
 	for _, branch := range branches {
 		switch broken := v.apply(branch, value, seen); {
 		case broken == nil:
@@ -226,38 +232,62 @@ func (v *validation) checkRequired(names *node, object map[string]any) *violatio
 	return nil
 }
 
-func (v *validation) checkProperties(n *node, object map[string]any, seen evaluated) *violation {
+// checkProperties returns the violation of the first name in alphabetical order, without sorting the names.
+func (v *validation) checkProperties(n *node, object map[string]any, seen evaluated) (first *violation) {
 	v.spend(4 * len(object))
-	for _, name := range slices.Sorted(maps.Keys(object)) {
-		v.spend(len(name) / 32)
-		if broken := v.checkPart(n.get("propertyNames"), name, name, evaluated{}); broken != nil {
+	schemas := propertySchemas{
+		names:      n.get("propertyNames"),
+		declared:   n.get("properties"),
+		byPattern:  n.get("patternProperties"),
+		additional: n.get("additionalProperties"),
+		parent:     n,
+	}
+	var firstName string
+	for name, value := range object {
+		if first != nil && name > firstName {
+			continue
+		}
+		if broken := v.checkProperty(&schemas, name, value, seen); broken != nil {
+			first, firstName = broken, name
+		}
+		if v.err != nil {
+			return &violation{}
+		}
+	}
+	return first
+}
+
+// propertySchemas has the keywords of parent that apply to the properties of an object. Each may be nil.
+type propertySchemas struct{ names, declared, byPattern, additional, parent *node }
+
+func (v *validation) checkProperty(schemas *propertySchemas, name string, value any, seen evaluated) *violation {
+	v.spend(len(name) / 32)
+	if schemas.names != nil {
+		if broken := v.checkPart(schemas.names, name, name, nil /* seen */); broken != nil {
 			return broken
 		}
-		for _, schema := range v.propertySchemas(n, name, seen) {
-			if broken := v.checkPart(schema, name, object[name], seen); broken != nil {
+	}
+	declared := schemas.declared.get(name)
+	if broken := v.checkPart(declared, name, value, seen); broken != nil {
+		return broken
+	}
+	isDescribed := declared != nil
+	if schemas.byPattern != nil {
+		for _, pattern := range schemas.byPattern.keys {
+			if !v.matches(pattern, name) {
+				continue
+			}
+			isDescribed = true
+			if broken := v.checkPart(schemas.byPattern.members[pattern], name, value, seen); broken != nil {
 				return broken
 			}
 		}
 	}
-	return nil
-}
-
-// propertySchemas returns the schemas that apply to a property. The result may contain nil.
-func (v *validation) propertySchemas(n *node, name string, seen evaluated) (schemas []*node) {
-	if declared := n.get("properties").get(name); declared != nil {
-		schemas = append(schemas, declared)
+	if isDescribed {
+		return nil
 	}
-	if byPattern := n.get("patternProperties"); byPattern != nil && v.err == nil {
-		for _, pattern := range byPattern.keys {
-			if v.matches(pattern, name) {
-				schemas = append(schemas, byPattern.members[pattern])
-			}
-		}
-	}
-	if len(schemas) > 0 {
-		return schemas
-	}
-	return []*node{cmp.Or(n.get("additionalProperties"), n.unevaluated("unevaluatedProperties", seen[name]))}
+	other := cmp.Or(schemas.additional, schemas.parent.unevaluated("unevaluatedProperties", seen[name]))
+	return v.checkPart(other, name, value, seen)
 }
 
 // unevaluated returns the schema under unevaluatedProperties or unevaluatedItems, or nil if that

@@ -1,0 +1,144 @@
+package recordjson
+
+import (
+	"github.com/itchyny/gojq"
+
+	"github.com/moldau/moldau/internal/kit/jsonvalue"
+)
+
+// need is a part of a record that an expression reads. The nil need stands for a value that the expression
+// has computed, from parts that are already known to be needed.
+//
+// The analysis follows paths of constant names. Any construct that it does not know needs all of its input.
+type need struct {
+	isWhole bool
+	members map[string]*need
+}
+
+func (n *need) takeWhole() {
+	if n != nil {
+		n.isWhole = true
+	}
+}
+
+func (n *need) member(name string) *need {
+	if n == nil {
+		return nil
+	}
+	if n.members == nil {
+		n.members = map[string]*need{}
+	}
+	if n.members[name] == nil {
+		n.members[name] = new(need)
+	}
+	return n.members[name]
+}
+
+// follow notes what q reads if its input is n, and returns the part that its results are.
+func (n *need) follow(q *gojq.Query) *need {
+	switch {
+	case q == nil: // a missing else
+		return n
+	case len(q.FuncDefs)+len(q.Patterns) > 0:
+		n.takeWhole()
+	case q.Term != nil:
+		return n.followTerm(q.Term)
+	case q.Op == gojq.OpPipe:
+		return n.follow(q.Left).follow(q.Right)
+	case isAssignment(q.Op):
+		n.takeWhole()
+	default:
+		n.compute(q.Left, q.Right)
+	}
+	return nil
+}
+
+func isAssignment(op gojq.Operator) bool { return op >= gojq.OpAssign }
+
+// compute notes that a value is computed from the results of queries.
+func (n *need) compute(queries ...*gojq.Query) {
+	for _, q := range queries {
+		n.follow(q).takeWhole()
+	}
+}
+
+func (n *need) followTerm(t *gojq.Term) *need {
+	var result *need
+	switch {
+	case t.Type == gojq.TermTypeIdentity:
+		result = n
+	case t.Type == gojq.TermTypeIndex:
+		result = n.followIndex(n, t.Index)
+	case t.Type == gojq.TermTypeQuery:
+		result = n.follow(t.Query)
+	case t.Type == gojq.TermTypeFunc:
+		result = n.followCall(t.Func)
+	case t.Type == gojq.TermTypeIf:
+		n.compute(t.If.Cond, t.If.Then, t.If.Else)
+		for _, branch := range t.If.Elif {
+			n.compute(branch.Cond, branch.Then)
+		}
+	case !isConstantTerm(t):
+		n.takeWhole()
+	}
+	for _, suffix := range t.SuffixList {
+		if suffix.Index != nil {
+			result = n.followIndex(result, suffix.Index)
+		} else if suffix.Iter {
+			result.takeWhole()
+			result = nil
+		}
+	}
+	return result
+}
+
+// followIndex applies an index to the part of. An index that is not constant is computed from n.
+func (n *need) followIndex(of *need, index *gojq.Index) *need {
+	switch {
+	case !isConstantIndex(index):
+		n.takeWhole()
+	case index.Name != "":
+		return of.member(index.Name)
+	case index.Str != nil:
+		return of.member(index.Str.Str)
+	case !index.IsSlice && index.Start.Term != nil && index.Start.Term.Type == gojq.TermTypeString:
+		return of.member(index.Start.Term.Str.Str)
+	}
+	of.takeWhole()
+	return nil
+}
+
+func (n *need) followCall(f *gojq.Func) *need {
+	switch {
+	case f.Name == "now":
+	case f.Name == "select" && len(f.Args) == 1:
+		n.compute(f.Args[0])
+		return n
+	case (f.Name == "any" || f.Name == "all") && len(f.Args) == 2:
+		n.follow(f.Args[0]).compute(f.Args[1])
+	default:
+		n.takeWhole()
+	}
+	return nil
+}
+
+// add notes the parts of a selection.
+func (n *need) add(selection jsonvalue.Selection) {
+	if selection == nil {
+		n.takeWhole()
+	}
+	for name, inner := range selection {
+		n.member(name).add(inner)
+	}
+}
+
+func (n *need) toSelection() jsonvalue.Selection {
+	if n.isWhole {
+		return nil
+	}
+	selection := jsonvalue.Selection{}
+	for name, inner := range n.members {
+		selection[name] = inner.toSelection()
+	}
+	return selection
+}
