@@ -135,7 +135,8 @@ type JSONWriter struct {
 	ID      int    // 0 if the schema was selected by GUID
 	Version int    // 0 unless the schema was selected by subject
 	Type    string // AVRO, PROTOBUF or JSON
-	// Fingerprint is as in [Transcoded].
+	// Schema and Fingerprint are as in [Transcoded].
+	Schema      Schema
 	Fingerprint string
 
 	id      schemaID
@@ -162,6 +163,7 @@ func (t *Transcoder) Writer(ctx context.Context, s Selector) (*JSONWriter, error
 	}
 	w.ID = int(w.id.number)
 	w.Type = codec.kind.String()
+	w.Schema = codec.schema
 	w.Fingerprint = codec.fingerprint
 	if w.encode, err = codec.Writer(s); err != nil {
 		return nil, fmt.Errorf("use schema %v: %w", w.id, err)
@@ -195,7 +197,8 @@ func (w *JSONWriter) FromJSON(text []byte) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("write with schema %v: %w", w.id, err)
 	}
-	return append(w.id.appendPrefix(nil), payload...), nil
+	const prefixBytesMax = 1 + len(w.id.guid)
+	return append(w.id.appendPrefix(make([]byte, 0, prefixBytesMax+len(payload))), payload...), nil
 }
 
 // Prefix returns the bytes that FromJSON puts before the Avro, Protobuf or JSON data: the magic byte, the

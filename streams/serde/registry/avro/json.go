@@ -1,15 +1,13 @@
 package avro
 
 import (
-	"bytes"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/twmb/avro"
 
+	"github.com/moldau/moldau/internal/kit/jsonvalue"
 	"github.com/moldau/moldau/streams/serde/registry"
 )
 
@@ -51,7 +49,7 @@ func (c jsonCodec) toJSON(payload []byte) (text []byte, messageName string, err 
 	if c.root.Type == "bytes" {
 		payload = withLength(payload) // Confluent's serdes omit the length of top-level bytes
 	}
-	p := printer{rest: payload, bytesMax: outputBytesMax(len(payload))}
+	p := printer{out: make([]byte, 0, 2*len(payload)), rest: payload, bytesMax: outputBytesMax(len(payload))}
 	p.print(c.root, 0 /* depth */)
 	if p.err == nil && len(p.rest) > 0 {
 		p.err = fmt.Errorf("%d bytes follow the Avro value, so it was written with another schema", len(p.rest))
@@ -61,17 +59,12 @@ func (c jsonCodec) toJSON(payload []byte) (text []byte, messageName string, err 
 
 func (c jsonCodec) writer(s registry.Selector) (func([]byte) ([]byte, error), error) {
 	return func(text []byte) ([]byte, error) {
-		decoder := json.NewDecoder(bytes.NewReader(text))
-		decoder.UseNumber()
-		var v any
-		if err := decoder.Decode(&v); err != nil {
+		v, err := jsonvalue.Parse(text)
+		if err != nil {
 			return nil, fmt.Errorf("the data is not valid JSON: %w", err)
 		}
-		if len(bytes.TrimSpace(text[decoder.InputOffset():])) > 0 {
-			return nil, errors.New("the data is not valid JSON: text follows the value")
-		}
 		e := encoder{isAvroJSON: s.AvroJSON, rejectsBase64: s.RejectBase64, budget: outputBytesMax(len(text))}
-		payload, err := e.append(nil, c.root, v, 0 /* depth */)
+		payload, err := e.append(make([]byte, 0, len(text)), c.root, v, 0 /* depth */)
 		if err == nil && c.root.Type == "bytes" {
 			payload = withoutLength(payload)
 		}

@@ -11,6 +11,7 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/twmb/avro"
 
@@ -86,9 +87,7 @@ func (e *encoder) spend(v any) error {
 	case []byte:
 		e.budget -= len(v)
 	case map[string]any:
-		for key := range v {
-			e.budget -= 1 + len(key)
-		}
+		e.budget -= len(v) // their names are charged where they are read
 	}
 	if e.budget < 0 {
 		return errTooComplex
@@ -157,17 +156,40 @@ func appendStringOrSymbol(dst []byte, n *node, s string) ([]byte, error) {
 	return binary.AppendVarint(dst, int64(index)), nil
 }
 
+// textOf returns the text of a string or a number. A default may have any of Go's types of numbers.
+func textOf(v any) string {
+	switch v := v.(type) {
+	case string:
+		return v
+	case json.Number:
+		return string(v)
+	}
+	return fmt.Sprint(v)
+}
+
 func appendInteger(dst []byte, n *node, v any) (_ []byte, err error) {
+	text := textOf(v)
 	var number int64
-	if text, ok := v.(string); ok {
+	if kindOf(v) == stringKind {
 		number, err = parseTime(n.logical, text)
 	} else {
-		number, err = strconv.ParseInt(fmt.Sprint(v), 10, 64)
+		number, err = strconv.ParseInt(withoutZeroFraction(text), 10, 64)
+	}
+	if errors.Is(err, errNoZone) {
+		return nil, fmt.Errorf("%.40s is not a valid %s: %w", text, n.logical, err)
 	}
 	if err != nil || (n.Type == "int" && int64(int32(number)) != number) {
-		return nil, fmt.Errorf("%.40s is not a valid %s", fmt.Sprint(v), cmp.Or(n.logical, n.name))
+		return nil, fmt.Errorf("%.40s is not a valid %s", text, cmp.Or(n.logical, n.name))
 	}
 	return binary.AppendVarint(dst, number), nil
+}
+
+// withoutZeroFraction turns 17850.0 into 17850. Tools write that for a column of integers with gaps.
+func withoutZeroFraction(number string) string {
+	if whole, fraction, ok := strings.Cut(number, "."); ok && strings.Trim(fraction, "0") == "" {
+		return whole
+	}
+	return number
 }
 
 func appendFloat(dst []byte, n *node, v any) ([]byte, error) {
@@ -175,7 +197,7 @@ func appendFloat(dst []byte, n *node, v any) ([]byte, error) {
 	if n.Type == "float" {
 		bits = 32
 	}
-	text := fmt.Sprint(v)
+	text := textOf(v)
 	number, err := strconv.ParseFloat(text, bits)
 	isSpecial := text == "NaN" || text == "Infinity" || text == "-Infinity"
 	if err != nil || (kindOf(v) == stringKind && !isSpecial) {
@@ -206,7 +228,7 @@ func (e *encoder) parseBytes(n *node, v any) ([]byte, error) {
 	if b, isDefault := v.([]byte); isDefault {
 		return b, nil
 	}
-	text := fmt.Sprint(v)
+	text := textOf(v)
 	hasCodePoints := e.isAvroJSON && kindOf(v) == stringKind
 	switch {
 	case hasCodePoints && n.logical == "decimal":
@@ -270,7 +292,7 @@ func (e *encoder) appendMap(dst []byte, n *node, entries map[string]any, depth i
 	if len(entries) > 0 {
 		dst = binary.AppendVarint(dst, int64(len(entries)))
 	}
-	for _, key := range slices.Sorted(maps.Keys(entries)) {
+	for _, key := range e.sortedNames(entries) {
 		if dst, err = e.append(appendString(dst, key), n.children[0], entries[key], depth+1); err != nil {
 			return nil, within(fmt.Sprintf("[%.40q]", key), err)
 		}
@@ -278,10 +300,19 @@ func (e *encoder) appendMap(dst []byte, n *node, entries map[string]any, depth i
 	return append(dst, 0), nil
 }
 
+func (e *encoder) sortedNames(members map[string]any) []string {
+	names := slices.Sorted(maps.Keys(members))
+	for _, name := range names {
+		e.budget -= len(name)
+	}
+	return names
+}
+
 func (e *encoder) appendRecord(dst []byte, n *node, members map[string]any, depth int) (_ []byte, err error) {
 	used := 0
 	for i := range n.Fields {
 		field := &n.Fields[i]
+		e.budget -= len(field.Name)
 		v, ok := members[field.Name]
 		switch {
 		case ok:
@@ -297,7 +328,7 @@ func (e *encoder) appendRecord(dst []byte, n *node, members map[string]any, dept
 		}
 	}
 	if used < len(members) {
-		return nil, fmt.Errorf("%s has no field %.40q", n.name, firstUnknown(members, n.Fields))
+		return nil, fmt.Errorf("%s has no field %.40q", n.name, e.firstUnknown(members, n.Fields))
 	}
 	return dst, nil
 }
@@ -310,12 +341,12 @@ func (e *encoder) appendDefault(dst []byte, n *node, v any, depth int) ([]byte, 
 	return dst, err
 }
 
-func firstUnknown(members map[string]any, fields []avro.SchemaField) string {
+func (e *encoder) firstUnknown(members map[string]any, fields []avro.SchemaField) string {
 	unknown := maps.Clone(members)
 	for i := range fields {
 		delete(unknown, fields[i].Name)
 	}
-	return slices.Min(slices.Collect(maps.Keys(unknown)))
+	return e.sortedNames(unknown)[0]
 }
 
 // choice is a branch of a union, and the value to try it with.
@@ -324,11 +355,12 @@ type choice struct {
 	value any
 }
 
-// choices returns the ways to read v as a value of a union, with the most likely first.
-func (e *encoder) choices(union *node, v any) (list []choice) {
+// appendChoices appends the ways to read v as a value of a union, with the most likely first.
+func (e *encoder) appendChoices(list []choice, union *node, v any) []choice {
 	var unusual []choice // branches that accept this JSON value but usually have another form
 	if members, ok := v.(map[string]any); ok && len(members) == 1 {
 		for name, inner := range members {
+			e.budget -= len(name)
 			index, isBranch := union.indexes[name]
 			switch {
 			case !isBranch || e.isInDefault:
@@ -340,8 +372,10 @@ func (e *encoder) choices(union *node, v any) (list []choice) {
 		}
 	}
 	kind := kindOf(v)
+	hasFraction := kind == numberKind && strings.Contains(textOf(v), ".")
 	for i, branch := range union.children {
-		if branch.kind() == kind {
+		isInteger := branch.Type == "int" || branch.Type == "long"
+		if branch.kind() == kind && (!hasFraction || !isInteger) { // 1.0 is rather a double
 			list = append(list, choice{i, v})
 		} else if branch.accepts(kind) {
 			unusual = append(unusual, choice{i, v})
@@ -353,7 +387,8 @@ func (e *encoder) choices(union *node, v any) (list []choice) {
 func (e *encoder) appendUnion(dst []byte, n *node, v any, depth int) ([]byte, error) {
 	e.budget -= len(n.children)
 	var firstErr error
-	for _, c := range e.choices(n, v) {
+	var room [4]choice
+	for _, c := range e.appendChoices(room[:0], n, v) {
 		b, err := e.append(binary.AppendVarint(dst, int64(c.index)), n.children[c.index], c.value, depth+1)
 		// An ambiguous string fits its branch, so it must not end up in a later one.
 		if err == nil || e.budget < 0 || errors.Is(err, ErrAmbiguousString) {

@@ -100,6 +100,12 @@ func TestJSONInput(t *testing.T) {
 		isAvroJSON   bool
 		want         string // the payload, or a part of the error
 	}{
+		{`"long"`, `3.00`, false, "06"},
+		{`"long"`, `3.01`, false, "not a valid long"},
+		{`["long","float"]`, `1.0`, false, "020000803f"},
+		{`"string"`, "\"M\xfcller\"", false, "not valid UTF-8"},
+		{logical("long", "timestamp-millis"), `"1970-01-01 00:00:00.001Z"`, false, "02"},
+		{logical("long", "timestamp-millis"), `"2010-12-01 08:26:00"`, false, "needs a zone"},
 		{decimal, `"5.0000"`, false, "0401f4"},
 		{decimal, `"12"`, true, "if these bytes are meant, their value 125.94"},
 		{decimal, `125.94`, true, "043132"},

@@ -80,13 +80,22 @@ func formatTime(logical string, number int64) (string, bool) {
 	return t.Format(layout), 0 <= t.Year() && t.Year() <= 9999
 }
 
+var errNoZone = errors.New("it needs a zone, such as Z or +01:00")
+
 // parseTime rejects a time that is more precise than its type, or outside its range.
 func parseTime(logical, text string) (int64, error) {
 	layout, unit := timeFormat(logical)
 	// Without a fraction in the layout, any number of digits is accepted.
-	layout = strings.NewReplacer(".000000000", "", ".000000", "", ".000", "").Replace(layout)
-	t, err := time.Parse(layout, text)
+	layout, fraction, _ := strings.Cut(layout, ".")
+	zone := strings.TrimLeft(fraction, "0")
+	if len(text) > len(time.DateOnly) && text[len(time.DateOnly)] == ' ' { // as SQL writes it
+		text = strings.Replace(text, " ", "T", 1)
+	}
+	t, err := time.Parse(layout+zone, text)
 	if err != nil {
+		if _, localErr := time.Parse(layout, text); localErr == nil {
+			return 0, errNoZone
+		}
 		return 0, err
 	}
 	if strings.HasPrefix(logical, "time-") {

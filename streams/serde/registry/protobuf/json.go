@@ -47,12 +47,13 @@ func NewFileJSONCodec(file protoreflect.FileDescriptor, opts ...registry.Option)
 	}
 	c := jsonCodec{file: file, types: anyTypes{dynamicpb.NewTypes(files)}}
 	c.countsEntries = registry.MapEntriesOf(opts) == registry.MapEntriesCounted
-	c.widths = widths{}
+	c.widths.byType = map[protoreflect.FullName]int{}
 	for linked := range files.RangeFiles {
-		c.widths.add(linked.Messages())
+		c.widths.add(linked)
 	}
 	_, err := files.FindDescriptorByName(decimalName)
 	c.hasDecimals = err == nil
+	_, c.hasAny = c.widths.byType[anyName]
 	return registry.JSONCodec{ToJSON: c.toJSON, Writer: c.writer, Indexes: c.indexes}, nil
 }
 
@@ -73,6 +74,7 @@ type jsonCodec struct {
 	types         anyTypes // for extensions and the content of an Any
 	widths        widths
 	hasDecimals   bool
+	hasAny        bool
 	countsEntries bool // message indexes count the entry types of maps
 }
 

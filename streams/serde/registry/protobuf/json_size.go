@@ -13,12 +13,27 @@ import (
 // payloads only 64 MiB plus 8 times the payload.
 func jsonBytesMax(payloadBytes int) int { return min(4<<20+256*payloadBytes, 64<<20+8*payloadBytes) }
 
-// widths holds, for each message type, the size of its JSON without the content of strings and messages.
-type widths map[protoreflect.FullName]int
+// widths are sizes of JSON, without the content of strings and messages.
+type widths struct {
+	byType map[protoreflect.FullName]int // of messages
+	widest int                           // of all messages and the names of enum values
+}
 
-func (w widths) add(messages protoreflect.MessageDescriptors) {
-	for i := range messages.Len() {
-		m := messages.Get(i)
+// scope is a file or a message.
+type scope interface {
+	Messages() protoreflect.MessageDescriptors
+	Enums() protoreflect.EnumDescriptors
+}
+
+func (w *widths) add(s scope) {
+	for i := range s.Enums().Len() {
+		values := s.Enums().Get(i).Values()
+		for j := range values.Len() {
+			w.widest = max(w.widest, len(values.Get(j).Name()))
+		}
+	}
+	for i := range s.Messages().Len() {
+		m := s.Messages().Get(i)
 		width := 2 // the braces
 		for j := range m.Fields().Len() {
 			field := m.Fields().Get(j)
@@ -27,10 +42,13 @@ func (w widths) add(messages protoreflect.MessageDescriptors) {
 				width += len(field.Enum().Values().Get(0).Name())
 			}
 		}
-		w[m.FullName()] = width
-		w.add(m.Messages())
+		w.byType[m.FullName()] = width
+		w.widest = max(w.widest, width)
+		w.add(m)
 	}
 }
+
+const anyName = "google.protobuf.Any"
 
 // anyCopiesBytesMax limits the copies that nested Any messages cause. The content of each is parsed
 // and copied separately, so they take quadratic memory.
@@ -38,6 +56,10 @@ const anyCopiesBytesMax = 64 << 20
 
 // checkJSONSize fails if the JSON of m would be out of proportion to its payload.
 func (c jsonCodec) checkJSONSize(m protoreflect.Message, payloadBytes int) error {
+	// Each byte stands for at most one message or enum value. An Any needs the other checks too.
+	if !c.hasAny && payloadBytes < jsonBytesMax(payloadBytes)/c.widths.widest {
+		return nil
+	}
 	e := sizeEstimate{
 		widths:      c.widths,
 		types:       c.types,
@@ -66,8 +88,8 @@ func (e *sizeEstimate) add(bytes int) {
 }
 
 func (e *sizeEstimate) addMessage(m protoreflect.Message, depth int) {
-	e.add(e.widths[m.Descriptor().FullName()])
-	if e.err == nil && m.Descriptor().FullName() == "google.protobuf.Any" {
+	e.add(e.widths.byType[m.Descriptor().FullName()])
+	if e.err == nil && m.Descriptor().FullName() == anyName {
 		e.addAnyContent(m, depth)
 	}
 	m.Range(func(field protoreflect.FieldDescriptor, v protoreflect.Value) bool {
