@@ -1,9 +1,11 @@
 package cli
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/sr"
 
@@ -123,5 +125,39 @@ func TestValuesWithoutASchemaID(t *testing.T) {
 	}
 	if r := s.run("", "consume", "proto", "-n", "1", "--value-schema", "typo"); r.code != exitFailed || r.stdout != "" {
 		t.Errorf("with an unknown subject: %+v", r)
+	}
+}
+
+func TestConsumeARangeOfTimes(t *testing.T) {
+	s, topic := brokerShell(t)
+	start := time.Now().Add(-3 * time.Hour).UnixMilli()
+	from, until := start+100_000, start+200_000
+	for name, c := range map[string]struct {
+		disorder int64 // in seconds
+		warns    bool
+	}{
+		"slight": {disorder: 60},
+		"severe": {disorder: 500, warns: true},
+	} {
+		var input, want strings.Builder
+		for i := range int64(3000) {
+			millis := start + 1000*(i-i*37%c.disorder)
+			if i == 120 {
+				millis = start + 2*time.Hour.Milliseconds() // a wrong clock
+			}
+			fmt.Fprintf(&input, `{"key":"k","timestamp":%d,"value":%d}`+"\n", millis, i)
+			if from <= millis && millis < until {
+				fmt.Fprintln(&want, i)
+			}
+		}
+		s.mustRun("", "topic", "create", topic+name)
+		s.mustRun(input.String(), "produce", topic+name, "--json")
+		args := []string{"consume", topic + name, "--from", fmt.Sprint("@", from), "--until", fmt.Sprint("@", until)}
+		if r := s.run("", args...); r.stdout != want.String() || strings.Contains(r.stderr, "out of order") != c.warns {
+			t.Errorf("%s: got %q and %q, want %q", name, r.stdout, r.stderr, &want)
+		}
+		if got := s.mustRun("", append(args, "--key", "k", "--latest")...); !strings.HasSuffix(want.String(), "\n"+got) {
+			t.Errorf("%s: the latest record is %s", name, got)
+		}
 	}
 }

@@ -449,7 +449,7 @@ var importRules = []importRule{
 	{
 		imports: "github.com/bufbuild/protocompile google.golang.org/protobuf",
 		onlyIn: "iceberg internal/node/control/quorum internal/proto/otlp internal/schemaformat " +
-			"streams/serde/protobuf streams/serde/registry/protobuf",
+			"internal/client/recordjson/csvrows streams/serde/protobuf streams/serde/registry/protobuf",
 		reason: "only Raft messages, client metrics, schemas and the protobuf serdes use protobuf",
 	},
 	{
@@ -459,8 +459,9 @@ var importRules = []importRule{
 	},
 	{
 		imports: "github.com/twmb/avro",
-		onlyIn:  "iceberg internal/connector/postgres internal/schemaformat streams/serde/registry/avro",
-		reason:  "applications without Avro must not link it",
+		onlyIn: "iceberg internal/client/recordjson/csvrows internal/connector/postgres internal/schemaformat " +
+			"streams/serde/registry/avro",
+		reason: "applications without Avro must not link it",
 	},
 	{
 		imports: "github.com/santhosh-tekuri/jsonschema",
@@ -504,8 +505,8 @@ var importRules = []importRule{
 	},
 	{
 		imports: "github.com/golang/snappy github.com/klauspost/compress github.com/pierrec/lz4",
-		onlyIn:  "internal/proto/record internal/store/remote",
-		reason:  "only proto/record compresses batches, and only store/remote the chunks of objects",
+		onlyIn:  "internal/cli/records internal/proto/record internal/store/remote",
+		reason:  "proto/record compresses batches, store/remote the chunks of objects, and produce unpacks files",
 	},
 	{
 		imports: "github.com/go-json-experiment/json",

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -43,8 +44,10 @@ until it is interrupted or reaches --until or --max.
   42                     an offset
   -10, +10               10 before the end, or 10 after the start
   @2026-01-01, @2026-01-01T15:04:05Z, @1767225600000
-                         the first record at or after a time
+                         a time
   @-1h, @-7d             the same, relative to now
+
+` + timeRangeHelp + `
 
 --until end stops at the end offsets as of the start of the command. If a
 partition is corrupt before --until, the command reports it and exits with 1.
@@ -54,8 +57,9 @@ partition is corrupt before --until, the command reports it and exits with 1.
 With --group, the command joins a consumer group and commits the offsets of the
 records it has printed. --from then applies only to partitions without a
 committed offset, --until applies only to the partitions assigned to this member,
-and --partition is not allowed. Records written to a pipe count as printed even
-if they are never read, so limit the output with --max rather than head.
+a time stands for the first record at or after it, and --partition is not allowed.
+Records written to a pipe count as printed even if they are never read, so limit
+the output with --max rather than head.
 
 Timestamps of 2^57 ms (4.5 million years) or more, such as nanoseconds written by
 mistake, are printed incorrectly. 'moldau log dump' shows the stored value.
@@ -83,6 +87,7 @@ Without --until, the command also reads topics that are created later.
 			if err := o.parse(c, cmd, args); err != nil {
 				return err
 			}
+			command.TuneGCForRecords(cmd.Context(), c)
 			if o.group != "" {
 				return consumeGroup(cmd.Context(), c, o)
 			}
@@ -153,8 +158,9 @@ type directConsumer struct {
 	until         admin.Offsets      // exclusive stop offset of each unfinished partition; nil without --until
 	stoppingAtEnd map[string][]int32 // partitions whose stop offset is the end offset reported by the broker
 	slowestFetch  time.Duration      // how long the consumer may be without records although a partition has more
-	search        *keySearch         // nil without --key
-	recordOutput                     // prints the records, and counts them in printed
+	times         timeRange
+	search        *keySearch // nil without --key
+	recordOutput             // prints the records, and counts them in printed
 }
 
 func consume(ctx context.Context, c *command.CLI, o consumeOptions) error {
@@ -178,6 +184,7 @@ func consume(ctx context.Context, c *command.CLI, o consumeOptions) error {
 		selection:    o.topics,
 		selected:     selected,
 		max:          o.max,
+		times:        newTimeRange(from, until),
 		isolation:    admin.ReadUncommitted,
 		recordOutput: recordOutput{out: bufio.NewWriterSize(c.Stdout, 64<<10), write: write},
 	}
@@ -245,6 +252,9 @@ func (co *directConsumer) start(ctx context.Context, from admin.Position, until 
 		}
 	}
 	if until != nil {
+		if until.Kind == admin.PositionTime { // co.times ends a partition earlier
+			until = &admin.Position{Kind: admin.PositionEnd}
+		}
 		if co.until, err = co.client.Admin.ResolvePosition(ctx, *until, partitions, bounds); err != nil {
 			return err
 		}
@@ -359,6 +369,7 @@ func (co *directConsumer) run(ctx context.Context, c *command.CLI) error {
 	if co.max > 0 && co.printed >= co.max {
 		return nil
 	}
+	co.times.warnOfDisorder(c.Stderr)
 	// An end offset may really be the start of a corrupt range, which CheckEnds reports.
 	if err := co.client.Admin.CheckEnds(ctx, co.stoppingAtEnd); err != nil || co.search == nil {
 		return err
@@ -377,20 +388,14 @@ func (co *directConsumer) finished() bool {
 // printFetches prints the fetched records, in offset order within each partition, and returns the
 // first error.
 func (co *directConsumer) printFetches(fetches kgo.Fetches) error {
-	for it := fetches.RecordIter(); !it.Done(); {
-		r := it.Next()
-		end, bounded := co.until[r.Topic][r.Partition]
-		isPastStop := !bounded || r.Offset >= end // a finished partition is no longer in co.until
-		if co.until != nil && isPastStop {
-			co.advance(r.Topic, r.Partition, r.Offset)
-			continue
-		}
-		if !r.Attrs.IsControl() {
-			if err := co.print(r); err != nil {
-				return err
+	for _, fetch := range fetches {
+		for _, topic := range fetch.Topics {
+			for _, p := range topic.Partitions {
+				if err := co.printPartition(topic.Topic, p.Partition, p.Records); err != nil {
+					return err
+				}
 			}
 		}
-		co.advance(r.Topic, r.Partition, r.Offset+1)
 	}
 	var firstErr error
 	fetches.EachError(func(topic string, partition int32, err error) {
@@ -404,6 +409,40 @@ func (co *directConsumer) printFetches(fetches kgo.Fetches) error {
 		firstErr = fetchError(topic, partition, co.next[topic][partition], err, "--from and --partition")
 	})
 	return firstErr
+}
+
+func (co *directConsumer) printPartition(topic string, partition int32, records []*kgo.Record) error {
+	if len(records) == 0 {
+		return nil
+	}
+	end := int64(math.MaxInt64)
+	if co.until != nil {
+		end = co.until[topic][partition] // 0 if the partition is finished
+	}
+	order := co.times.order(topic, partition)
+	for _, r := range records {
+		if r.Offset >= end {
+			co.advance(topic, partition, r.Offset)
+			return nil
+		}
+		if r.Attrs.IsControl() {
+			continue
+		}
+		if co.times.contains(r.Timestamp.UnixMilli()) {
+			if err := co.print(r); err != nil {
+				return err
+			}
+		}
+		order.observe(r)
+		if order.hasEnded() {
+			co.advance(topic, partition, end)
+			isThis := func(p int32) bool { return p == partition }
+			co.stoppingAtEnd[topic] = slices.DeleteFunc(co.stoppingAtEnd[topic], isThis)
+			return nil
+		}
+	}
+	co.advance(topic, partition, records[len(records)-1].Offset+1)
+	return nil
 }
 
 // fetchError converts a fetch error into an admin.Error. An error that is not a truncation and

@@ -152,7 +152,9 @@ func (p *recordPrinter) append(ctx context.Context, dst []byte, r *kgo.Record) (
 	case p.isJSON:
 		record = recordjson.Exact(r)
 	case !isDecoded:
-		record = recordjson.Record{Source: r, Key: recordjson.Field{Bytes: r.Key}, Value: recordjson.Field{Bytes: r.Value}}
+		record.Source = r
+		record.Key = recordjson.Field{Bytes: r.Key}
+		record.Value = recordjson.Field{Bytes: r.Value}
 	}
 	if p.isJSON {
 		p.identifier.Identify(ctx, &record)

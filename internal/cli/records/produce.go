@@ -8,11 +8,11 @@ import (
 	"fmt"
 	"io/fs"
 	"runtime"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -24,18 +24,15 @@ import (
 
 // produceOptions are the flags of `produce`.
 type produceOptions struct {
-	key, separator string
-	tombstone      bool
-	json           bool
-	headers        []string
-	partition      int32
-	partitioner    string
-	compression    string
-	acks           string
-	linger         time.Duration
-	maxBatchBytes  int32
-	autoCreate     bool
-	keys, values   encodingFlags // the format and the schema with which to encode them
+	input         inputOptions
+	partitioner   string
+	compression   string
+	acks          string
+	linger        time.Duration
+	maxBatchBytes int32
+	autoCreate    bool
+	skip          int64
+	dryRun        bool
 }
 
 // NewProduce returns the command `moldau produce`.
@@ -46,7 +43,9 @@ func NewProduce(c *command.CLI) *cobra.Command {
 		Short: "Produce records from files or standard input",
 		Long: `Produce one record per line, read from files or from standard input (no FILE, or -).
 With --value-format json or --value-schema, each JSON value is a record, and may span
-several lines, unless --key-separator, --tombstone or --json is given.
+several lines, unless --key-separator or --tombstone is given.
+
+` + importHelp + `
 
 With --json, each line is an object with the optional fields key, value, headers,
 partition and timestamp. A value that is not a string is produced as its JSON
@@ -61,29 +60,29 @@ return enough keys within --timeout, it fails instead of guessing.
 
 ` + encodingHelp + `
 
-The command stops at the first line that fails and reports its line number. On
-exit it prints the number of acknowledged records. Unless --timeout is given, it
-waits 40s for an acknowledgement, which outlasts the failure of a host.`,
+The command stops at the first record that fails, and reports its line and the --skip
+with which to continue. --dry-run checks all records and writes none. On exit the command
+prints the number of acknowledged records. Unless --timeout is given, it waits 40s for an
+acknowledgement, which outlasts the failure of a host.`,
 		Example: `  echo 'hello' | moldau produce orders
   moldau produce pageviews access.log --compression zstd
   moldau produce users --key-separator : users.txt -H origin=import
+  moldau produce sales 2026-*.csv.gz --csv --key-from .value.customer --dry-run
   echo '{"id":7,"total":9.50}' | moldau produce orders --value-schema latest
   echo '{"key":"7","value":{"total":9.5},"headers":{"v":"1"}}' | moldau produce orders --json`,
 		Args:              command.ArgsBetween(1, command.UnlimitedArgs),
 		ValidArgsFunction: completeProduce(c),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if o.skip < 0 {
+				return command.Usagef("--skip must be at least 0")
+			}
+			o.input.hasKey = cmd.Flags().Changed("key")
+			o.input.hasPartition = cmd.Flags().Changed("partition")
 			return produce(c, cmd, o, args[0], args[1:])
 		},
 	}
 	f := cmd.Flags()
-	f.StringVarP(&o.key, "key", "k", "", "key for all records")
-	f.StringVarP(&o.separator, "key-separator", "K", "",
-		`separator between key and value in each line, such as : or \t`)
-	f.BoolVar(&o.tombstone, "tombstone", false, "produce empty values as null (tombstones)")
-	f.BoolVar(&o.json, "json", false, "parse each line as a JSON record")
-	f.StringArrayVarP(&o.headers, "header", "H", nil, "header for all records as name=value (repeatable)")
-	f.Int32VarP(&o.partition, "partition", "p", anyPartition,
-		"partition to produce to; -1 partitions by key")
+	o.input.register(cmd)
 	f.Var(command.NewEnumFlag(&o.partitioner, "auto", "auto", "murmur2", "crc32", "fnv1a", "fnv1amasked"),
 		"partitioner",
 		"hash that chooses the partition of a key")
@@ -96,9 +95,8 @@ waits 40s for an acknowledgement, which outlasts the failure of a host.`,
 		"maximum size of a batch, and therefore of a record, in bytes")
 	command.AcceptSizeUnits(f.Lookup("max-message-bytes"))
 	f.BoolVar(&o.autoCreate, "auto-create", false, "allow the broker to create the topic if it does not exist")
-	o.keys.register(cmd, "key")
-	o.values.register(cmd, "value")
-	cmd.MarkFlagsMutuallyExclusive("key", "key-separator", "json")
+	f.Int64Var(&o.skip, "skip", 0, "leave out this many records at the start of the input")
+	f.BoolVar(&o.dryRun, "dry-run", false, "check the input and show its first records, without writing")
 	return cmd
 }
 
@@ -139,57 +137,6 @@ const (
 	defaultStallTimeout   = 40 * time.Second
 )
 
-// parser returns a recordParser that applies the key, header, partition and encoding flags.
-func (o produceOptions) parser(cmd *cobra.Command, encoder *recordjson.Encoder) (_ recordParser, err error) {
-	if encoder.Key, err = o.keys.encoding(); err != nil {
-		return nil, err
-	}
-	if encoder.Value, err = o.values.encoding(); err != nil {
-		return nil, err
-	}
-	separator, err := unescape(o.separator)
-	if err != nil {
-		return nil, command.Usagef("--key-separator: %v", err)
-	}
-	text := textParser{separator: separator, tombstone: o.tombstone}
-	if cmd.Flags().Changed("key") {
-		text.key = &o.key
-	}
-	var headers []kgo.RecordHeader
-	for _, h := range o.headers {
-		name, value, ok := strings.Cut(h, "=")
-		if !ok {
-			return nil, command.Usagef("--header %q is not of the form name=value", h)
-		}
-		headers = append(headers, kgo.RecordHeader{Key: name, Value: []byte(value)})
-	}
-	parse := encodingParser(cmd.Context(), encoder, text.parse)
-	if o.json {
-		parse = jsonParser(cmd.Context(), encoder) // ignores --tombstone, because a line can have a null value
-	}
-	hasPartition := cmd.Flags().Changed("partition")
-	return func(line []byte) (*kgo.Record, error) {
-		r, err := parse(line)
-		if err != nil {
-			return nil, err
-		}
-		r.Headers = append(r.Headers, headers...)
-		if hasPartition {
-			r.Partition = o.partition
-		}
-		return r, nil
-	}, nil
-}
-
-// splitter returns splitJSON if the input has nothing but JSON values, and otherwise splitLines.
-func (o produceOptions) splitter(values recordjson.Format) splitter {
-	needsLines := o.separator != "" || o.tombstone || o.json
-	if !needsLines && (values == recordjson.JSON || values.HasSchema()) {
-		return splitJSON
-	}
-	return splitLines
-}
-
 // choosePartitioner returns the named hash, or else the one that the topic's keys fit.
 func choosePartitioner(ctx context.Context, cl *command.Client, topic, name string) (partitioning.Hash, error) {
 	if hash, ok := partitioning.ParseHash(name); ok {
@@ -206,23 +153,65 @@ func choosePartitioner(ctx context.Context, cl *command.Client, topic, name stri
 }
 
 func produce(c *command.CLI, cmd *cobra.Command, o produceOptions, topic string, files []string) error {
-	// c.schemas gives access to the schema registry.
-	encoder := &recordjson.Encoder{Topic: topic, Schemas: c.Schemas(cmd.Context())}
-	parse, err := o.parser(cmd, encoder)
+	ctx := cmd.Context()
+	command.TuneGCForRecords(ctx, c)
+	input, err := newRecordInput(o.input, &recordjson.Encoder{Topic: topic, Schemas: c.Schemas(ctx)})
 	if err != nil {
 		return err
 	}
-	var keyHash func() (partitioning.Hash, error) // needs the client
+	source := &recordSource{input: input, stdin: c.Stdin, files: files, skip: o.skip, topic: topic}
+	cl, err := c.Connect(ctx, o.clientOptions(source)...)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	source.keyHash = sync.OnceValues(func() (partitioning.Hash, error) {
+		return choosePartitioner(ctx, cl, topic, o.partitioner)
+	})
+	if err := o.learnTopic(ctx, cl.Admin, source); err != nil {
+		return err
+	}
+	if source.split, err = input.splitter(ctx, textBytesMax(o.maxBatchBytes), c.Stderr); err != nil {
+		return err
+	}
+	if o.input.json && !o.input.hasPartition {
+		source.warnings = c.Stderr // warns if a line names a partition other than that of its key
+	}
+	if len(files) == 0 && command.IsTerminal(c.Stdin) {
+		fmt.Fprintf(c.Stderr, "reading one record per line; press %s to finish\n", endOfInputKeys())
+	}
+	if o.dryRun {
+		return explainProduceError(ctx, cl.Admin, topic, checkInput(ctx, c, source))
+	}
+	stallTimeout := defaultStallTimeout
+	if cmd.Flags().Changed("timeout") {
+		stallTimeout = c.Timeout
+	}
+	p := newLineProducer(cl.Client, source, command.NewProgress(c.Stderr))
+	err = explainProduceError(ctx, cl.Admin, topic, p.run(ctx, stallTimeout))
+	summary := p.summary()
+	err = summary.addContinuation(err)
+	if c.Output == "json" {
+		return errors.Join(err, json.NewEncoder(c.Stdout).Encode(summary))
+	}
+	fmt.Fprintln(c.Stderr, summary)
+	return err
+}
+
+// clientOptions refers to the fields of source, which are set before the first record is produced.
+func (o *produceOptions) clientOptions(source *recordSource) []kgo.Opt {
 	byKey := kgo.StickyKeyPartitioner(func(key []byte, n int) int {
-		hash, _ := keyHash() // after an error, no record with a key is produced
+		hash, _ := source.keyHash() // after an error, no record with a key is produced
 		return int(hash.Partition(key, int32(n)))
 	})
+	source.batchBytesMax.Store(o.maxBatchBytes)
+	const leastBatchBytes = 512 // that the client accepts
 	opts := append(acksOptions(o.acks),
-		kgo.DefaultProduceTopic(topic),
+		kgo.DefaultProduceTopic(source.topic),
 		kgo.ProducerBatchCompression(codecs[o.compression]()),
 		kgo.ProduceRequestTimeout(produceRequestTimeout),
 		kgo.ProducerLinger(o.linger),
-		kgo.ProducerBatchMaxBytes(o.maxBatchBytes),
+		kgo.ProducerBatchMaxBytesFn(func(string) int32 { return max(source.batchBytesMax.Load(), leastBatchBytes) }),
 		kgo.MaxBufferedBytes(64<<20),
 		kgo.AllowIdempotentProduceCancellation(), // safe: nothing is produced after a cancellation
 		kgo.RecordPartitioner(explicitPartitioner{byKey}),
@@ -230,50 +219,25 @@ func produce(c *command.CLI, cmd *cobra.Command, o produceOptions, topic string,
 	if o.autoCreate {
 		opts = append(opts, kgo.AllowAutoTopicCreation())
 	}
-	cl, err := c.Connect(cmd.Context(), opts...)
+	return opts
+}
+
+// learnTopic gives source the partitions and the rules of its topic.
+func (o *produceOptions) learnTopic(ctx context.Context, cl *admin.Client, source *recordSource) error {
+	details, err := cl.TopicDetails(kadm.WithAuthorizedOps(ctx), source.topic)
+	if o.autoCreate && errors.Is(err, kerr.UnknownTopicOrPartition) {
+		return nil
+	}
 	if err != nil {
-		return err
+		return withCreateTopicHint(err, source.topic)
 	}
-	defer cl.Close()
-	keyHash = sync.OnceValues(func() (partitioning.Hash, error) {
-		return choosePartitioner(cmd.Context(), cl, topic, o.partitioner)
-	})
-	p := &lineProducer{
-		client:        cl.Client,
-		topic:         topic,
-		maxBatchBytes: o.maxBatchBytes,
-		split:         o.splitter(encoder.Value.Format),
-		parse:         parse,
-		keyHash:       keyHash,
-		started:       time.Now(),
-		progress:      command.NewProgress(c.Stderr),
-		hasFailed:     make(chan struct{}),
+	source.partitions = int32(len(details[source.topic].Partitions))
+	source.rules = cl.RecordRules(ctx, details[source.topic])
+	limit := source.rules.BatchBytesMax
+	if o.compression == "none" && 0 < limit && limit < int(o.maxBatchBytes) {
+		source.batchBytesMax.Store(int32(limit))
 	}
-	details, err := cl.Admin.TopicDetails(cmd.Context(), topic)
-	willBeCreated := o.autoCreate && errors.Is(err, kerr.UnknownTopicOrPartition)
-	if err != nil && !willBeCreated {
-		return withCreateTopicHint(err, topic)
-	}
-	if err == nil {
-		p.partitions = int32(len(details[topic].Partitions))
-	}
-	if o.json && !cmd.Flags().Changed("partition") {
-		p.warnings = c.Stderr // warns if a line names a partition other than that of its key
-	}
-	if len(files) == 0 && command.IsTerminal(c.Stdin) {
-		fmt.Fprintf(c.Stderr, "reading one record per line; press %s to finish\n", endOfInputKeys())
-	}
-	stallTimeout := defaultStallTimeout
-	if cmd.Flags().Changed("timeout") {
-		stallTimeout = c.Timeout
-	}
-	err = p.run(cmd.Context(), c.Stdin, files, stallTimeout)
-	err = explainProduceError(cmd.Context(), cl.Admin, topic, err)
-	if c.Output == "json" {
-		return errors.Join(err, json.NewEncoder(c.Stdout).Encode(p.summary()))
-	}
-	fmt.Fprintln(c.Stderr, p.summary())
-	return err
+	return nil
 }
 
 // endOfInputKeys returns what ends the input in a terminal.

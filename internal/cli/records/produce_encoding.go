@@ -2,16 +2,12 @@ package records
 
 import (
 	"cmp"
-	"context"
-	"fmt"
 	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/cli/command"
-	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/client/recordjson"
 	"github.com/moldau/moldau/streams/serde/registry"
 )
@@ -85,32 +81,4 @@ func parseSelector(text string) registry.Selector {
 		}
 	}
 	return registry.Selector{Subject: text}
-}
-
-// jsonParser returns a parser for lines in the JSON form of a record.
-func jsonParser(ctx context.Context, encoder *recordjson.Encoder) recordParser {
-	return func(line []byte) (*kgo.Record, error) {
-		object, err := recordjson.ParseObject(line)
-		if err != nil {
-			return nil, &admin.Error{
-				Message: fmt.Sprintf("not a JSON record: %v", err),
-				Hint: "to produce each JSON value as it is, leave out --json and add --value-format json; " +
-					`with --json, a line is {"key": …, "value": …}`,
-				Err: err,
-			}
-		}
-		return encoder.Encode(ctx, object)
-	}
-}
-
-// encodingParser encodes the keys and values that parse returns.
-func encodingParser(ctx context.Context, encoder *recordjson.Encoder, parse recordParser) recordParser {
-	return func(line []byte) (*kgo.Record, error) {
-		r, err := parse(line)
-		if err != nil {
-			return nil, err
-		}
-		err = encoder.EncodeText(ctx, r)
-		return r, err
-	}
 }

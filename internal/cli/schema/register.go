@@ -65,13 +65,12 @@ func readSchemaText(c *command.CLI, path string) (string, error) {
 		defer file.Close()
 		in = file
 	}
-	b, err := io.ReadAll(io.LimitReader(in, schemaformat.MaxTextBytes+1))
+	b, err := io.ReadAll(io.LimitReader(command.DecodeByteOrderMark(in), schemaformat.MaxTextBytes+1))
 	if len(b) > schemaformat.MaxTextBytes {
 		err = fmt.Errorf("%s is larger than %s, the limit for a schema", path,
 			command.FormatBytes(schemaformat.MaxTextBytes))
 	}
-	const byteOrderMark = "\uFEFF"
-	return strings.TrimPrefix(string(b), byteOrderMark), err
+	return string(b), err
 }
 
 func parseSchemaReference(text string) (r schemaformat.Reference, err error) {

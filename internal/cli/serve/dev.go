@@ -142,7 +142,7 @@ func runDev(ctx context.Context, c *command.CLI, o devOptions) (err error) {
 	if isInContainer(c) && !o.untilStdinCloses { // a test runner is in the same container
 		fmt.Fprintln(c.Stderr, "moldau:", unreachableInContainer)
 	}
-	tuneGC(ctx, c) // adjusts the frequency of garbage collection, unless GOGC is set
+	command.TuneGC(ctx, c, gcPercent)
 	wasReady := false
 	err = runBrokers(ctx, options, func(ctx context.Context, brokers []*broker.Broker) error {
 		if err := mirrorToDevCluster(ctx, c, o, brokers[0]); err != nil {

@@ -110,7 +110,7 @@ func serve(
 		return err
 	}
 	// Unless GOGC is set, this keeps adapting the frequency of garbage collection to the heap.
-	tuneGC(ctx, c)
+	command.TuneGC(ctx, c, gcPercent)
 	err = RunWithStartupFile(ctx, c, broker.Options{
 		Env:           env.Real(),
 		Logger:        logger,

@@ -206,7 +206,7 @@ func hintFor(code errcode.Code, message string) string {
 }
 
 // keyRequiredHint is the hint for a record that was rejected because it has no key.
-const keyRequiredHint = "compacted topics require a key; use --key or --key-separator"
+const keyRequiredHint = "compacted topics require a key; use --key, --key-separator or --key-from"
 
 // withoutTopicName words the message of an errorText for a request that concerns no single topic.
 func withoutTopicName(message string) string {

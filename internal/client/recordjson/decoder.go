@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"sync"
 	"unicode/utf8"
 
@@ -40,6 +42,14 @@ func (d *Decoder) Decode(ctx context.Context, r *kgo.Record) Record { return d.S
 // Skim is like Decode, but leaves JSON without a schema as Text. Filters and expressions give the same
 // results as after Decode, and parse only what they need. The JSON form needs [Record.Complete].
 func (d *Decoder) Skim(ctx context.Context, r *kgo.Record) Record {
+	// Text has no schema unless a header names one. This shortcut halves the cost of a search.
+	isDetected := d.Key.isAuto() && d.Value.isAuto() && !strings.HasPrefix(r.Topic, "__")
+	if isDetected && !slices.ContainsFunc(r.Headers, namesSchema) {
+		out := Record{Source: r, Key: skim(r.Key), Value: skim(r.Value)}
+		if out.Key.isText() && out.Value.isText() {
+			return out
+		}
+	}
 	headers := serdeHeaders(r)
 	// The records of the coordinators' topics have their own decoding, unless the user has chosen a
 	// format.
@@ -52,6 +62,11 @@ func (d *Decoder) Skim(ctx context.Context, r *kgo.Record) Record {
 	}
 	return out
 }
+
+func namesSchema(h kgo.RecordHeader) bool { return strings.HasSuffix(h.Key, "_schema_id") }
+
+// isText also holds for null.
+func (f *Field) isText() bool { return f.Format == Text || f.Bytes == nil }
 
 func serdeHeaders(r *kgo.Record) serde.Headers {
 	headers := make(serde.Headers, len(r.Headers))

@@ -10,9 +10,14 @@ import (
 	"io"
 	"slices"
 	"time"
+	"unicode/utf8"
 
+	"github.com/go-json-experiment/json/jsontext"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau/internal/kit/jsonvalue"
+	"github.com/moldau/moldau/internal/kit/timetext"
+	"github.com/moldau/moldau/streams/serde"
 	"github.com/moldau/moldau/streams/serde/registry"
 )
 
@@ -35,6 +40,8 @@ type Encoder struct {
 	// Key and Value take precedence over the formats that an Object names.
 	Key, Value Encoding
 	Schemas    Schemas // nil if there is no registry
+	// Times reads the timestamps that are strings.
+	Times timetext.Parser
 
 	writers map[registry.Selector]*registry.JSONWriter
 	checked map[identifiedSchema]bool // the IDs in exact bytes that have passed checkExact
@@ -82,7 +89,7 @@ func (e *Encoder) Encode(ctx context.Context, o Object) (*kgo.Record, error) {
 		r.Partition = *o.Partition
 	}
 	var err error
-	if r.Timestamp, err = parseTimestamp(o.Timestamp); err != nil {
+	if r.Timestamp, err = e.parseTimestamp(o.Timestamp); err != nil {
 		return nil, err
 	}
 	key := member{
@@ -175,9 +182,12 @@ func unquote(text json.RawMessage) ([]byte, error) {
 	if !bytes.HasPrefix(text, []byte(`"`)) {
 		return text, nil
 	}
-	var s string
-	err := json.Unmarshal(text, &s)
-	return []byte(s), err
+	if !utf8.Valid(text) {
+		return nil, jsonvalue.ErrNotUTF8
+	}
+	// The only other fault of a string that has been parsed is a lone surrogate, which is replaced.
+	content, _ := jsontext.AppendUnquote([]byte{}, text)
+	return content, nil
 }
 
 func (e *Encoder) encodeJSON(
@@ -246,7 +256,7 @@ func (e *Encoder) writer(ctx context.Context, name string, s registry.Selector) 
 	}
 	w, err := e.Schemas.Writer(ctx, s)
 	if err != nil {
-		return nil, err
+		return nil, lookupError{err}
 	}
 	if e.writers == nil || len(e.writers) >= writersMax {
 		e.writers = map[registry.Selector]*registry.JSONWriter{}
@@ -255,18 +265,41 @@ func (e *Encoder) writer(ctx context.Context, name string, s registry.Selector) 
 	return w, nil
 }
 
-func parseTimestamp(text json.RawMessage) (time.Time, error) {
+// lookupError means that an Encoder could not get a schema.
+type lookupError struct{ error }
+
+func (e lookupError) Unwrap() error { return e.error }
+
+// IsRegistryFailure reports whether an error of an Encoder is due to the registry, and not to the data.
+func IsRegistryFailure(err error) bool {
+	_, isLookup := errors.AsType[lookupError](err)
+	return isLookup || errors.Is(err, ErrNoRegistry) || errors.Is(err, serde.ErrTemporary)
+}
+
+// ValueWriter returns the schema with which values are encoded, or nil if their format has none.
+func (e *Encoder) ValueWriter(ctx context.Context) (*registry.JSONWriter, error) {
+	if !e.Value.Format.HasSchema() {
+		return nil, nil
+	}
+	return e.writer(ctx, "value", e.Value.Schema)
+}
+
+func (e *Encoder) parseTimestamp(text json.RawMessage) (time.Time, error) {
 	if isNull(text) {
 		return time.Time{}, nil
 	}
-	t, err := unmarshalTime(text)
+	t, err := unmarshalTime(text, &e.Times)
 	if err != nil {
 		return t, err
 	}
-	// Clients that keep int64 nanoseconds would read a wrong value.
+	return t, checkTimestamp(t, text)
+}
+
+// checkTimestamp rejects a time that clients with int64 nanoseconds would misread. text is its source.
+func checkTimestamp(t time.Time, text []byte) error {
 	if !time.Unix(0, t.UnixNano()).Equal(t) {
-		return t, fmt.Errorf("timestamp %s is outside the supported years 1678 to 2262; "+
+		return fmt.Errorf("timestamp %.40s is outside the supported years 1678 to 2262; "+
 			"check that it is in milliseconds", text)
 	}
-	return t, nil
+	return nil
 }

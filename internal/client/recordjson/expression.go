@@ -4,14 +4,13 @@ import (
 	"context"
 
 	"github.com/itchyny/gojq"
-
-	"github.com/moldau/moldau/internal/kit/jsonvalue"
 )
 
 // Expression computes a value from a record. It is safe for concurrent use.
 type Expression struct {
-	code      *gojq.Code
-	selection jsonvalue.Selection // the parts of the input on which its results depend
+	code   *gojq.Code
+	direct direct // may be nil
+	wanted []wantedMember
 }
 
 // NewExpression compiles an expression in a subset of jq: paths, constants, operators, conditionals
@@ -22,17 +21,19 @@ func NewExpression(text string) (*Expression, error) { return compileExpression(
 
 // Expressions computes several values from a record, which it parses once. It is safe for concurrent use.
 type Expressions struct {
-	list      []*Expression
-	selection jsonvalue.Selection
+	list   []*Expression
+	wanted []wantedMember
 }
 
 // Combine returns the Expressions for a list, which may be empty.
 func Combine(list ...*Expression) Expressions {
 	needs := new(need)
 	for _, e := range list {
-		needs.add(e.selection)
+		for _, m := range e.wanted {
+			needs.member(m.name).add(m.selection)
+		}
 	}
-	return Expressions{list: list, selection: needs.toSelection()}
+	return Expressions{list: list, wanted: wantedMembers(needs.toSelection())}
 }
 
 // IsEmpty reports whether there is no expression.
@@ -44,31 +45,43 @@ func (es Expressions) Evaluate(ctx context.Context, r Record) ([][]byte, error) 
 	if es.IsEmpty() {
 		return nil, nil
 	}
-	in, err := newInput(&r, es.selection)
+	in, err := newInput(&r, es.wanted)
 	if err != nil {
 		return nil, err
 	}
 	texts := make([][]byte, len(es.list))
 	for i, e := range es.list {
-		result, err := e.find(ctx, in, func(v any) bool { return v != nil })
+		result, err := e.find(ctx, in, isNotNull)
 		if err != nil {
 			return nil, err
 		}
-		switch result := result.(type) {
-		case nil:
-		case string:
-			texts[i] = []byte(result)
-		default:
-			if texts[i], err = gojq.Marshal(result); err != nil {
-				return nil, err
-			}
+		if texts[i], err = textOf(result); err != nil {
+			return nil, err
 		}
 	}
 	return texts, nil
 }
 
+func isNotNull(result any) bool { return result != nil }
+
+func textOf(result any) ([]byte, error) {
+	switch result := result.(type) {
+	case nil:
+		return nil, nil
+	case string:
+		return []byte(result), nil
+	}
+	return gojq.Marshal(result)
+}
+
 // find returns the first result that is wanted, or nil. An error of jq ends the results.
 func (e *Expression) find(ctx context.Context, in input, isWanted func(any) bool) (any, error) {
+	if e.direct != nil {
+		if result := e.direct(in.members); isWanted(result) {
+			return result, nil
+		}
+		return nil, nil
+	}
 	limit := newTimeLimit(ctx, in.bytes)
 	defer limit.stop()
 	results := e.code.RunWithContext(limit, in.members)

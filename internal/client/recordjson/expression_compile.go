@@ -51,6 +51,7 @@ func compileExpression(text string) (*Expression, error) {
 	}
 	needs := new(need)
 	needs.follow(query).takeWhole()
+	shortcut := compileDirect(query) // before restrict replaces its operators
 	if err := restrict(query); err != nil {
 		return nil, err
 	}
@@ -63,7 +64,7 @@ func compileExpression(text string) (*Expression, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Expression{code: code, selection: needs.toSelection()}, nil
+	return &Expression{code: code, direct: shortcut, wanted: wantedMembers(needs.toSelection())}, nil
 }
 
 // syntaxHint translates an unexpected token that comes from another language. It may return "".

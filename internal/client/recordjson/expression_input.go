@@ -18,22 +18,33 @@ type input struct {
 	bytes   int // the size of the data that they may hold
 }
 
-// newInput converts the selected parts of r.
-func newInput(r *Record, selection jsonvalue.Selection) (input, error) {
-	in := input{members: make(map[string]any, len(selection)), bytes: r.Key.size() + r.Value.size()}
+// wantedMember is a member of the input, and the parts of it on which results depend.
+type wantedMember struct {
+	name      string
+	selection jsonvalue.Selection
+}
+
+func wantedMembers(selection jsonvalue.Selection) (wanted []wantedMember) {
+	for _, name := range inputMembers {
+		if inner, isSelected := selection[name]; isSelected || selection == nil {
+			wanted = append(wanted, wantedMember{name, inner})
+		}
+	}
+	return wanted
+}
+
+// newInput converts the wanted parts of r.
+func newInput(r *Record, wanted []wantedMember) (input, error) {
+	in := input{members: make(map[string]any, len(wanted)), bytes: r.Key.size() + r.Value.size()}
 	for _, h := range r.Source.Headers {
 		in.bytes += len(h.Key) + len(h.Value)
 	}
-	for _, name := range inputMembers {
-		inner, isSelected := selection[name]
-		if !isSelected && selection != nil {
-			continue
-		}
-		value, err := r.inputMember(name, inner)
+	for _, m := range wanted {
+		value, err := r.inputMember(m.name, m.selection)
 		if err != nil {
 			return input{}, err
 		}
-		in.members[name] = value
+		in.members[m.name] = value
 	}
 	return in, nil
 }

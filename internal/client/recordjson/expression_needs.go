@@ -94,15 +94,11 @@ func (n *need) followTerm(t *gojq.Term) *need {
 
 // followIndex applies an index to the part of. An index that is not constant is computed from n.
 func (n *need) followIndex(of *need, index *gojq.Index) *need {
-	switch {
-	case !isConstantIndex(index):
+	if name, ok := constantName(index); ok {
+		return of.member(name)
+	}
+	if !isConstantIndex(index) {
 		n.takeWhole()
-	case index.Name != "":
-		return of.member(index.Name)
-	case index.Str != nil:
-		return of.member(index.Str.Str)
-	case !index.IsSlice && index.Start.Term != nil && index.Start.Term.Type == gojq.TermTypeString:
-		return of.member(index.Start.Term.Str.Str)
 	}
 	of.takeWhole()
 	return nil

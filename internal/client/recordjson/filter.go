@@ -48,10 +48,10 @@ func (f *Filter) Match(ctx context.Context, r Record) (bool, error) {
 	if f.expression == nil {
 		return true, nil
 	}
-	in, err := newInput(&r, f.expression.selection)
+	in, err := newInput(&r, f.expression.wanted)
 	if err != nil {
 		return false, err
 	}
-	result, err := f.expression.find(ctx, in, func(v any) bool { return v != nil && v != false })
+	result, err := f.expression.find(ctx, in, isTrue)
 	return result != nil, err
 }

@@ -24,7 +24,24 @@ func (r Record) AppendMembers(dst []byte) []byte {
 	dst = strconv.AppendInt(append(dst, `"partition":`...), int64(r.Source.Partition), 10)
 	dst = strconv.AppendInt(append(dst, `,"offset":`...), r.Source.Offset, 10)
 	dst = strconv.AppendInt(append(dst, `,"timestamp":`...), r.Source.Timestamp.UnixMilli(), 10)
-	dst = r.Key.appendMembers(append(dst, ','), "key")
+	return r.appendContent(append(dst, ','))
+}
+
+// AppendUnwritten appends the JSON form of a record that has no offset yet, for a preview. It has a
+// partition and a timestamp only if they are chosen.
+func (r Record) AppendUnwritten(dst []byte) []byte {
+	dst = appendQuote(append(dst, `{"topic":`...), r.Source.Topic)
+	if r.Source.Partition != AnyPartition {
+		dst = strconv.AppendInt(append(dst, `,"partition":`...), int64(r.Source.Partition), 10)
+	}
+	if !r.Source.Timestamp.IsZero() {
+		dst = append(append(dst, `,"timestamp":`...), marshalTime(r.Source.Timestamp.UnixMilli())...)
+	}
+	return append(r.appendContent(append(dst, ',')), '}')
+}
+
+func (r Record) appendContent(dst []byte) []byte {
+	dst = r.Key.appendMembers(dst, "key")
 	dst = r.Value.appendMembers(append(dst, ','), "value")
 	if len(r.Source.Headers) > 0 {
 		dst = Headers(r.Source.Headers).appendJSON(append(dst, `,"headers":`...))

@@ -30,7 +30,8 @@ func newSearch(text string) *search {
 	}
 	isStructural := func(r rune) bool { return strings.ContainsRune("{}[]:,", r) }
 	for part := range bytes.FieldsFuncSeq(s.lower, isStructural) {
-		if part = bytes.Trim(part, " "); len(part) > len(s.core) {
+		part = bytes.Trim(part, " ")
+		if len(part) > len(s.core) {
 			s.core = part
 		}
 	}

@@ -34,6 +34,7 @@ func randomExpression(r *rand.Rand, depth int) string {
 		"X", "X == X", "X > 1", "X + X", "X and X", "X // X", "X, X", "X | .a", "X | .b.a", "X | length", "X | keys",
 		"X | type", "X | tostring", `X | has("a")`, "X | select(.a) | .b", "select(X) | .value.b", "X | 1", "-(X)",
 		"if X then X else X end", "if X then X elif X then X end", "any(X; .a)", "all(X; .b != 1)", "X | any",
+		"X or X", `X <= "1"`, "X != null", "X == [1]", "X < -1.5",
 		"X | ..", "X | IN(1, 2)", "(X).a", "first(X)", "X | .a // .b", "X | if .a then .b end",
 	})
 	for strings.Contains(form, "X") {
@@ -48,7 +49,7 @@ func randomRecord(r *rand.Rand) *kgo.Record {
 
 // fullInput is the input of an expression, made by encoding/json from the JSON form.
 func fullInput(t *testing.T, r Record) input {
-	in := must(newInput(&r, nil))
+	in := must(newInput(&r, wantedMembers(nil)))
 	for name, f := range map[string]Field{"key": r.Key, "value": r.Value} {
 		var value any
 		decoder := json.NewDecoder(bytes.NewReader(f.appendValue(nil)))
@@ -71,31 +72,35 @@ func allResults(t *testing.T, e *Expression, in input) (results []any) {
 
 func TestExpressionsOnSkimmedRecordsEqualThoseOnAFullDecode(t *testing.T) {
 	r := rand.New(rand.NewPCG(2, 2))
-	partial, informative := 0, 0
-	for range 500 {
+	partial, shortened, informative := 0, 0, 0
+	for range 800 {
 		text := randomExpression(r, 2)
 		e, err := NewExpression(text)
 		if err != nil {
 			t.Fatalf("%s: %v", text, err)
 		}
-		if e.selection["value"] != nil {
+		if slices.ContainsFunc(e.wanted, func(m wantedMember) bool { return m.selection != nil }) {
 			partial++
+		}
+		if e.direct != nil {
+			shortened++
 		}
 		for range 8 {
 			source := randomRecord(r)
 			skimmed := new(Decoder).Skim(t.Context(), source)
-			got := allResults(t, e, must(newInput(&skimmed, e.selection)))
-			want := allResults(t, e, fullInput(t, skimmed.Complete()))
+			got := allResults(t, e, must(newInput(&skimmed, e.wanted)))
+			want := allResults(t, &Expression{code: e.code}, fullInput(t, skimmed.Complete()))
 			if !reflect.DeepEqual(got, want) {
 				t.Fatalf("%s on the key %q and the value %q:\ngot  %v\nwant %v", text, source.Key, source.Value, got, want)
 			}
-			if slices.ContainsFunc(got, func(v any) bool { return v != nil && v != false }) {
+			if slices.ContainsFunc(got, isTrue) {
 				informative++
 			}
 		}
 	}
-	if partial < 50 || informative < 1000 {
-		t.Errorf("only %d expressions skip members, and %d cases have a result", partial, informative)
+	if partial < 50 || shortened < 30 || informative < 1000 {
+		t.Errorf("only %d expressions skip members, %d are direct, and %d cases have a result",
+			partial, shortened, informative)
 	}
 }
 

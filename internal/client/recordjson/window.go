@@ -1,6 +1,7 @@
 package recordjson
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/binary"
@@ -10,6 +11,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/moldau/moldau/internal/kit/timetext"
 	"github.com/moldau/moldau/streams/serde"
 )
 
@@ -120,17 +122,24 @@ func marshalTime(millis int64) []byte {
 	return quote(t.Format("2006-01-02T15:04:05.000Z"))
 }
 
-// unmarshalTime reads Unix milliseconds or an RFC 3339 string.
-func unmarshalTime(text json.RawMessage) (time.Time, error) {
+// unmarshalTime reads Unix milliseconds or a string with a time.
+func unmarshalTime(text json.RawMessage, times *timetext.Parser) (time.Time, error) {
 	if millis, err := strconv.ParseInt(string(text), 10, 64); err == nil {
 		return time.UnixMilli(millis), nil
 	}
-	var t time.Time
-	if isNull(text) || json.Unmarshal(text, &t) != nil {
-		return t, fmt.Errorf(`invalid timestamp %.40s: expected Unix milliseconds or a time such as `+
+	if !bytes.HasPrefix(text, []byte(`"`)) {
+		return time.Time{}, fmt.Errorf(`invalid timestamp %.40s: expected Unix milliseconds or a time such as `+
 			`"2026-01-01T15:04:05Z"`, cmp.Or(string(text), "null"))
 	}
-	return t, nil
+	content, err := unquote(text)
+	if err != nil {
+		return time.Time{}, err
+	}
+	t, err := times.Instant(string(content))
+	if err != nil {
+		err = fmt.Errorf("invalid timestamp: %w", err)
+	}
+	return t, err
 }
 
 // parse returns the inner key of a windowed key in JSON, and the bytes that follow it.
@@ -149,7 +158,7 @@ func (l windowLayout) parse(text []byte) (inner json.RawMessage, suffix []byte, 
 		times = []json.RawMessage{key.End, key.Start}
 	}
 	for _, text := range times {
-		t, err := unmarshalTime(text)
+		t, err := unmarshalTime(text, new(timetext.Parser))
 		if err != nil {
 			return nil, nil, fmt.Errorf("invalid windowed key: %w", err)
 		}

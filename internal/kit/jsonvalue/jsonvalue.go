@@ -19,9 +19,9 @@ import (
 // ErrNotUTF8 rejects text in another encoding. encoding/json would silently replace its letters.
 var ErrNotUTF8 = errors.New("the data is not valid UTF-8")
 
-// Reset makes d read from r, and accept what encoding/json accepts: repeated names, and escapes of lone
+// reset makes d read from r, and accept what encoding/json accepts: repeated names, and escapes of lone
 // surrogates, which JavaScript writes.
-func Reset(d *jsontext.Decoder, r io.Reader) {
+func reset(d *jsontext.Decoder, r io.Reader) {
 	d.Reset(r, jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
 }
 
@@ -41,7 +41,7 @@ func ParseSelected(text []byte, selection Selection) (any, error) {
 	p := parsers.Get().(*parser)
 	defer p.release()
 	p.input = *bytes.NewBuffer(text) // the decoder reads from this type without a copy
-	Reset(&p.decoder, &p.input)
+	reset(&p.decoder, &p.input)
 	if selection == nil {
 		p.text = string(text)
 	}
@@ -130,12 +130,13 @@ func (p *parser) parseMember(selection Selection) error {
 		return err
 	}
 	var inner Selection
+	isSelected := true
 	if selection != nil {
-		var isSelected bool
-		if inner, isSelected = selection[string(content(quoted))]; !isSelected {
-			_, err := p.decoder.ReadValue()
-			return err
-		}
+		inner, isSelected = selection[string(content(quoted))]
+	}
+	if !isSelected {
+		_, err := p.decoder.ReadValue()
+		return err
 	}
 	name := p.unquote(quoted)
 	value, err := p.parseValue(inner)

@@ -19,21 +19,9 @@ import (
 // New returns the check for documents of schema s, which is safe for concurrent use. Its error names
 // a part of the document and the rule that it breaks.
 func New(s registry.Schema) (func(document []byte) error, error) {
-	set := &schemaSet{resources: map[string]*resource{}, named: map[string]*node{}}
-	root, err := set.add("schema", s.Text)
+	set, root, err := newSchemaSet(s)
 	if err != nil {
 		return nil, err
-	}
-	for _, r := range slices.Concat(s.References, s.AllReferences()) { // the first of a name counts
-		// A $ref may spell the name as a relative path, so leading dots and slashes are ignored.
-		// Names that differ only in these, such as "a.json" and "../a.json", count as the same.
-		name := strings.TrimLeft(r.Name, "./")
-		if set.named[name] != nil {
-			continue
-		}
-		if set.named[name], err = set.add(r.Name, r.Text); err != nil {
-			return nil, err
-		}
 	}
 	return func(document []byte) error {
 		value, err := jsonvalue.Parse(document)
@@ -67,6 +55,27 @@ type schemaSet struct {
 	patterns  patterns
 	// hasUnevaluated means that some schema needs to know which members others have checked.
 	hasUnevaluated bool
+}
+
+// newSchemaSet also returns the root of s.
+func newSchemaSet(s registry.Schema) (*schemaSet, *node, error) {
+	set := &schemaSet{resources: map[string]*resource{}, named: map[string]*node{}}
+	root, err := set.add("schema", s.Text)
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, r := range slices.Concat(s.References, s.AllReferences()) { // the first of a name counts
+		// A $ref may spell the name as a relative path, so leading dots and slashes are ignored.
+		// Names that differ only in these, such as "a.json" and "../a.json", count as the same.
+		name := strings.TrimLeft(r.Name, "./")
+		if set.named[name] != nil {
+			continue
+		}
+		if set.named[name], err = set.add(r.Name, r.Text); err != nil {
+			return nil, nil, err
+		}
+	}
+	return set, root, nil
 }
 
 // resource is a document, or a part of one that has an $id.

@@ -2,11 +2,8 @@ package records
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"fmt"
-	"os"
-	"path/filepath"
 	"reflect"
 	"strings"
 	"testing"
@@ -14,100 +11,34 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/moldau/moldau/internal/cli/command"
 	"github.com/moldau/moldau/internal/client/recordjson"
 )
 
-// collectLines returns each line of in or files, prefixed with its location.
-func collectLines(t *testing.T, split splitter, in string, files ...string) ([]string, error) {
-	t.Helper()
-	lines := make(chan line, 100)
-	err := readLines(context.Background(), strings.NewReader(in), files, split, lines)
-	close(lines)
-	var got []string
-	for l := range lines {
-		got = append(got, l.location()+" "+string(l.text))
-		if l.text == nil {
-			t.Error("a line is nil, and would become a null value")
-		}
+func parseWith(o inputOptions, text string) (*kgo.Record, error) {
+	in, err := newRecordInput(o, &recordjson.Encoder{})
+	if err != nil {
+		return nil, err
 	}
-	return got, err
-}
-
-func TestReadLines(t *testing.T) {
-	long := strings.Repeat("x", 600<<10) // longer than the read buffer
-	file := filepath.Join(t.TempDir(), "a.log")
-	if err := os.WriteFile(file, []byte("f1\nf2"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	for _, c := range []struct {
-		in    string
-		files []string
-		want  []string
-	}{
-		{"", nil, nil},
-		{"a\nb\n", nil, []string{"<stdin>:1 a", "<stdin>:2 b"}},
-		{"a\nb", nil, []string{"<stdin>:1 a", "<stdin>:2 b"}},
-		{"\n\n", nil, []string{"<stdin>:1 ", "<stdin>:2 "}},
-		{"a\r\n\r\nb\rc\r", nil, []string{"<stdin>:1 a", "<stdin>:2 ", "<stdin>:3 b\rc\r"}},
-		{"\ufeffa\n", nil, []string{"<stdin>:1 a"}},
-		{"\xef\xff", nil, []string{"<stdin>:1 \xef\xff"}},
-		{"\xff\xfea\x00\r\x00\n\x00", nil, []string{"<stdin>:1 a"}},
-		{long + "\nb", nil, []string{"<stdin>:1 " + long, "<stdin>:2 b"}},
-		{"s\n", []string{file, "-"}, []string{file + ":1 f1", file + ":2 f2", "<stdin>:1 s"}},
-	} {
-		got, err := collectLines(t, splitLines, c.in, c.files...)
-		if err != nil || !reflect.DeepEqual(got, c.want) {
-			t.Errorf("%.20q %v: %.200q, %v, want %.200q", c.in, c.files, got, err, c.want)
-		}
-	}
-	if _, err := collectLines(t, splitLines, "", filepath.Join(t.TempDir(), "absent")); err == nil {
-		t.Error("want an error for a missing file")
-	}
-}
-
-func TestSplitJSON(t *testing.T) {
-	for _, c := range []struct{ in, want, failure string }{
-		{in: " \n"},
-		{in: "{\n \"a\": \"}\"\n}\r\n\n7\nnull", want: "1 {\n \"a\": \"}\"\n}|5 7|6 null"},
-		{in: "{}{} []\n", want: "1 {}|1 {}|1 []"},
-		{in: "{}\n\n{\"a\":1\n{}\n", want: "1 {}", failure: "<stdin>:3: the value is not valid JSON"},
-		{in: "[1,\n", failure: "<stdin>:1: the value is not valid JSON"},
-		{in: "1\n2027-01-31\n", want: "1 1", failure: "<stdin>:2: the value is not valid JSON"},
-	} {
-		values, err := collectLines(t, splitJSON, c.in)
-		got := strings.ReplaceAll(strings.Join(values, "|"), "<stdin>:", "")
-		if got != c.want || !strings.HasPrefix(fmt.Sprint(err), cmp.Or(c.failure, "<nil>")) {
-			t.Errorf("%q gives %q, %v; want %q, %s", c.in, got, err, c.want, c.failure)
-		}
-	}
-}
-
-func TestReadLinesStopsOnCancel(t *testing.T) {
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel()
-	if err := readLines(ctx, strings.NewReader("a\n"), nil, splitLines, make(chan line)); err == nil {
-		t.Error("want an error when the context is cancelled and the channel has no receiver")
-	}
+	r := new(kgo.Record)
+	return r, in.parse(context.Background(), []byte(text), r)
 }
 
 func TestTextParser(t *testing.T) {
-	key := "k"
 	for _, c := range []struct {
-		parser     textParser
+		options    inputOptions
 		line       string
 		key, value []byte
 	}{
-		{textParser{}, "a:1", nil, []byte("a:1")},
-		{textParser{key: &key}, "v", []byte("k"), []byte("v")},
-		{textParser{separator: ":"}, "a:1:2", []byte("a"), []byte("1:2")},
-		{textParser{separator: "=>"}, "a=>1", []byte("a"), []byte("1")},
-		{textParser{separator: ":"}, ":", []byte{}, []byte{}},
-		{textParser{separator: ":", tombstone: true}, "a:", []byte("a"), nil},
-		{textParser{separator: ":"}, "a:", []byte("a"), []byte{}},
-		{textParser{}, "", nil, []byte{}},
+		{inputOptions{}, "a:1", nil, []byte("a:1")},
+		{inputOptions{key: "k", hasKey: true}, "v", []byte("k"), []byte("v")},
+		{inputOptions{separator: ":"}, "a:1:2", []byte("a"), []byte("1:2")},
+		{inputOptions{separator: "=>"}, "a=>1", []byte("a"), []byte("1")},
+		{inputOptions{separator: ":"}, ":", []byte{}, []byte{}},
+		{inputOptions{separator: ":", tombstone: true}, "a:", []byte("a"), nil},
+		{inputOptions{separator: ":"}, "a:", []byte("a"), []byte{}},
+		{inputOptions{}, "", nil, []byte{}},
 	} {
-		r, err := c.parser.parse([]byte(c.line))
+		r, err := parseWith(c.options, c.line)
 		if err != nil {
 			t.Errorf("%q: %v", c.line, err)
 			continue
@@ -117,23 +48,15 @@ func TestTextParser(t *testing.T) {
 				c.line, r.Key, r.Value, r.Partition, c.key, c.value)
 		}
 	}
-	_, err := (textParser{separator: "\t"}).parse([]byte("no tab"))
+	_, err := parseWith(inputOptions{separator: "\t"}, "no tab")
 	if err == nil || !strings.Contains(err.Error(), `"\t"`) {
 		t.Errorf("a line without separator: error %v, want one that names it", err)
 	}
 }
 
 func TestProduceOptions(t *testing.T) {
-	o := produceOptions{separator: `\t`, headers: []string{"a=1", "b=", "c=x=y"}, partition: 3}
-	cmd := NewProduce(&command.CLI{})
-	if err := cmd.Flags().Set("partition", "3"); err != nil {
-		t.Fatal(err)
-	}
-	parse, err := o.parser(cmd, &recordjson.Encoder{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	r, err := parse([]byte("k\tv"))
+	o := inputOptions{separator: `\t`, headers: []string{"a=1", "b=", "c=x=y"}, partition: 3, hasPartition: true}
+	r, err := parseWith(o, "k\tv")
 	want := []kgo.RecordHeader{
 		{Key: "a", Value: []byte("1")},
 		{Key: "b", Value: []byte{}},
@@ -142,15 +65,15 @@ func TestProduceOptions(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(r.Headers, want) || r.Partition != 3 || string(r.Key) != "k" {
 		t.Errorf("%v, %v; want headers %v, partition 3, key k", r, err, want)
 	}
-	for _, bad := range []produceOptions{{separator: `\q`}, {headers: []string{"novalue"}}} {
-		if _, err := bad.parser(cmd, &recordjson.Encoder{}); err == nil {
+	for _, bad := range []inputOptions{{separator: `\q`}, {headers: []string{"novalue"}}, {zone: "Mars"}} {
+		if _, err := newRecordInput(bad, &recordjson.Encoder{}); err == nil {
 			t.Errorf("%+v: no error", bad)
 		}
 	}
 }
 
 func parseJSONRecord(line []byte) (*kgo.Record, error) {
-	return jsonParser(context.Background(), &recordjson.Encoder{})(line)
+	return parseWith(inputOptions{json: true}, string(line))
 }
 
 func TestParseJSONRecord(t *testing.T) {
@@ -249,4 +172,50 @@ func FuzzParseJSONRecord(f *testing.F) {
 			t.Fatalf("%q became %q: %v", line, text, err)
 		}
 	})
+}
+
+func TestKeyAndTimestampFromTheValue(t *testing.T) {
+	for _, c := range []struct{ keyFrom, timestampFrom, zone, want string }{
+		{keyFrom: ".value.id", want: `"9007199254740993"`},
+		{keyFrom: ".value.who", want: `"Zoë"`},
+		{keyFrom: `.value.absent // ""`, want: "no key"},
+		{keyFrom: ".value.absent", want: "has no result"},
+		{keyFrom: ".id", want: "write .value.id"},
+		{timestampFrom: ".value.at", zone: "+01:00", want: "at 1767222000000"},
+		{timestampFrom: ".value.at", want: "has no zone"},
+		{timestampFrom: ".value.seconds * 1000", want: "at 1767225600500"},
+		{timestampFrom: ".value.seconds", want: "add * 1000"},
+		{timestampFrom: ".value.id", want: "outside the supported years"},
+		{timestampFrom: ".value.absent", want: "has no result"},
+	} {
+		o := inputOptions{keyFrom: c.keyFrom, timestampFrom: c.timestampFrom, zone: c.zone}
+		r, err := parseWith(o, `{"id":9007199254740993,"who":"Zo\u00eb","at":"2026-01-01 00:00","seconds":1767225600.5}`)
+		got := fmt.Sprint(err)
+		switch {
+		case err != nil:
+		case r.Key == nil:
+			got = fmt.Sprint("no key at ", r.Timestamp.UnixMilli())
+		default:
+			got = fmt.Sprintf("%q", r.Key)
+		}
+		if !strings.Contains(got, c.want) {
+			t.Errorf("%+v: %s", c, got)
+		}
+	}
+}
+
+func TestProgressInALog(t *testing.T) {
+	count := func(recordsPerSecond int64) (lines int) {
+		var log progressLog
+		for second := range int64(24 * 60 * 60) {
+			written := second * recordsPerSecond
+			if log.isDue(produceSummary{Read: written, Written: written, Seconds: float64(second)}) {
+				lines++
+			}
+		}
+		return lines
+	}
+	if idle, busy := count(0), count(1); idle != 0 || busy < 24 || busy > 40 {
+		t.Errorf("a day has %d lines without input, and %d with", idle, busy)
+	}
 }

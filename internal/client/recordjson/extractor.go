@@ -1,0 +1,131 @@
+package recordjson
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"strconv"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/kit/timetext"
+)
+
+// Extractor takes the key and the timestamp of new records from their values. It is not safe for
+// concurrent use.
+type Extractor struct {
+	// Times reads a timestamp that is text.
+	Times timetext.Parser
+	// KeyAsJSON keeps the quotes of a key that is a string, for an encoding that needs JSON.
+	KeyAsJSON bool
+
+	key, timestamp *Expression // each may be nil
+	both           Expressions
+}
+
+// ErrNoKey means that a record lacks what the expression for its key names.
+var ErrNoKey = errors.New("the expression for the key has no result")
+
+// NewExtractor compiles two expressions as [NewExpression] does. An empty one leaves its part alone.
+func NewExtractor(key, timestamp string) (*Extractor, error) {
+	e := &Extractor{}
+	var list []*Expression
+	var err error
+	if key != "" {
+		if e.key, err = NewExpression(key); err != nil {
+			return nil, fmt.Errorf("invalid expression for the key: %w", err)
+		}
+		list = append(list, e.key)
+	}
+	if timestamp != "" {
+		if e.timestamp, err = NewExpression(timestamp); err != nil {
+			return nil, fmt.Errorf("invalid expression for the timestamp: %w", err)
+		}
+		list = append(list, e.timestamp)
+	}
+	e.both = Combine(list...)
+	return e, nil
+}
+
+// Extract sets the key and the timestamp of r, whose value is not encoded yet. Null is an error, so that a
+// misspelled field is noticed. An empty string means no key.
+func (e *Extractor) Extract(ctx context.Context, r *kgo.Record) error {
+	if e.both.IsEmpty() {
+		return nil
+	}
+	in, err := newInput(&Record{Source: r, Key: skim(r.Key), Value: skim(r.Value)}, e.both.wanted)
+	if err != nil {
+		return err
+	}
+	if e.key != nil {
+		if r.Key, err = e.extractKey(ctx, in); err != nil {
+			return err
+		}
+	}
+	if e.timestamp != nil {
+		r.Timestamp, err = e.extractTimestamp(ctx, in)
+	}
+	return err
+}
+
+func (e *Extractor) extractKey(ctx context.Context, in input) ([]byte, error) {
+	result, err := e.key.find(ctx, in, isNotNull)
+	switch {
+	case err != nil:
+		return nil, err
+	case result == nil:
+		return nil, ErrNoKey
+	case result == "":
+		return nil, nil
+	}
+	if text, ok := result.(string); ok && e.KeyAsJSON {
+		return quote(text), nil
+	}
+	return textOf(result)
+}
+
+// A number below earliestMillis, in 1973, is more likely in seconds, or a date such as 20260131.
+const earliestMillis = 1e11
+
+func (e *Extractor) extractTimestamp(ctx context.Context, in input) (time.Time, error) {
+	result, err := e.timestamp.find(ctx, in, isNotNull)
+	if err != nil {
+		return time.Time{}, err
+	}
+	text, err := textOf(result)
+	if err != nil || len(text) == 0 {
+		return time.Time{}, errors.New("the expression for the timestamp has no result")
+	}
+	t, err := e.parseTimestamp(text)
+	if err != nil {
+		return t, err
+	}
+	return t, checkTimestamp(t, text)
+}
+
+func (e *Extractor) parseTimestamp(text []byte) (time.Time, error) {
+	millis, isNumber := parseMillis(text)
+	if !isNumber {
+		t, err := e.Times.Instant(string(text))
+		if err != nil {
+			err = fmt.Errorf("invalid timestamp: %w", err)
+		}
+		return t, err
+	}
+	if millis < earliestMillis {
+		return time.Time{}, fmt.Errorf("the timestamp %.40s is too small for Unix milliseconds; "+
+			"if it has seconds, add * 1000 to the expression", text)
+	}
+	return time.UnixMilli(int64(math.Round(millis))), nil
+}
+
+func parseMillis(text []byte) (millis float64, isNumber bool) {
+	isDate := len(text) > len("2026") && text[len("2026")] == '-' // saves the allocation of an error
+	if isDate {
+		return 0, false
+	}
+	millis, err := strconv.ParseFloat(string(text), 64)
+	return min(millis, math.MaxInt64/2), err == nil && !math.IsNaN(millis)
+}
