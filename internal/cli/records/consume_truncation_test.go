@@ -14,7 +14,8 @@ import (
 )
 
 func TestConsumeReportsTruncation(t *testing.T) {
-	co := &directConsumer{next: admin.Offsets{"t": {0: 10}}}
+	co := &directConsumer{
+		times: newTimeRange(admin.Position{}, nil /* until */), next: admin.Offsets{"t": {0: 10}}}
 	co.out = bufio.NewWriter(io.Discard)
 	co.write = func(dst []byte, _ *kgo.Record) ([]byte, error) { return dst, nil }
 	err := co.printFetches(kgo.Fetches{{Topics: []kgo.FetchTopic{{Topic: "t", Partitions: []kgo.FetchPartition{
