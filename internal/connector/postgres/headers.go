@@ -10,7 +10,8 @@ const (
 	// which that began. When it ends, each key that was live has a record from that offset on.
 	SinceHeader = "pg.since"
 	// OmittedHeader is an array of the fields whose large values PostgreSQL has not sent, and which
-	// could not be read because the row or the column is gone. They have not changed.
+	// the table no longer has: a later change has replaced them, or the column is gone. They have not
+	// changed in this record.
 	OmittedHeader = "pg.omitted"
 	// ExactHeader is an object with PostgreSQL's text of each field whose value does not fit its
 	// Avro logical type, such as {"ends":"infinity"}.

@@ -44,6 +44,8 @@ type server struct {
 	isSuperuser bool
 	canPublish  bool
 	freeSlots   int
+	// transactionsMax is how many transactions can be open at a time.
+	transactionsMax int
 }
 
 // Check tests all preconditions, and changes nothing.
@@ -183,12 +185,14 @@ func (in *inspection) checkServer(ctx context.Context) error {
 			current_setting('wal_level'), pg_is_in_recovery(), has_database_privilege(oid, 'CREATE'),
 			current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_replication_slots),
 			current_setting('is_superuser')::bool,
-			current_setting('synchronous_standby_names'), current_setting('application_name')
+			current_setting('synchronous_standby_names'), current_setting('application_name'),
+			current_setting('max_connections')::int + current_setting('max_worker_processes')::int +
+				current_setting('max_prepared_transactions')::int
 		FROM pg_database WHERE datname = current_database()`
 	s := &in.server
 	var standbyNames, applicationName string
 	err := in.db.QueryRow(ctx, query).Scan(&s.version, &s.role, &s.database.OID, &s.database.Name, &s.walLevel,
-		&s.isStandby, &s.canPublish, &s.freeSlots, &s.isSuperuser, &standbyNames, &applicationName)
+		&s.isStandby, &s.canPublish, &s.freeSlots, &s.isSuperuser, &standbyNames, &applicationName, &s.transactionsMax)
 	if err != nil {
 		return fmt.Errorf("read the server's settings: %w", err)
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/jackc/pglogrepl"
@@ -20,6 +21,14 @@ const postgresEpochMicros = 946_684_800_000_000
 
 // A row has the text form of each column, or nil for NULL. It borrows the connection's buffer.
 type row [][]byte
+
+func (r row) clone() row {
+	cloned := slices.Clone(r)
+	for i, value := range r {
+		cloned[i] = bytes.Clone(value)
+	}
+	return cloned
+}
 
 // A cursor reads the fields of a message. After the end it returns zeros and sets isShort.
 type cursor struct {
@@ -61,6 +70,15 @@ func (c *cursor) err() error {
 		return errMalformed
 	}
 	return nil
+}
+
+// messageKind reads the start of a message: the ID of a keepalive, or else the kind of pgoutput's message.
+func (c *cursor) messageKind() byte {
+	if id := c.byte(); id == pglogrepl.PrimaryKeepaliveMessageByteID {
+		return id
+	}
+	c.take(3 * 8) // two LSNs and a time, which say nothing about the order of changes
+	return c.byte()
 }
 
 // A relation is a Relation message: the columns of the changes that follow it.

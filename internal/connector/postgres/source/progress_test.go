@@ -52,7 +52,7 @@ func TestOnlyCommittedPositionsAreConfirmed(t *testing.T) {
 		data + "C\x00" + lsn(200) + lsn(210) + lsn(0),
 		"k" + lsn(300) + lsn(0) + "\x01",
 	} {
-		if err := s.handle(t.Context(), &cursor{rest: []byte(message)}); err != nil {
+		if err := s.handle(t.Context(), []byte(message)); err != nil {
 			t.Fatal(err)
 		}
 		s.confirm()

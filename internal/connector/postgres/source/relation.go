@@ -12,6 +12,9 @@ type target struct {
 	encoder *encoder // nil if the relation has no key
 	isKept  []bool   // by column of the relation; false for one that is left out
 	from    string   // the FROM clause for the relation's rows, or "" if it is gone
+
+	relation  *relation
+	hidesXmin bool // the role may read only some columns
 }
 
 // handleRelation handles a Relation message. The server sends one before a table's first change,
@@ -92,7 +95,7 @@ func (s *stream) newTarget(ctx context.Context, r *relation) (*target, error) {
 	if err != nil {
 		return nil, err
 	}
-	to := &target{table: t}
+	to := &target{table: t, relation: r}
 	definitions := []*definition{&t.Definition}
 	if current != nil && current.OID == r.oid {
 		definitions = append(definitions, current)

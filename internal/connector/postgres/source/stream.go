@@ -29,6 +29,8 @@ type stream struct {
 	replication *replication
 	relations   map[uint32]*streamedRelation // by OID
 	visible     visibility
+	ahead       lookahead
+	horizon     horizon // the last one that ahead was to reach
 
 	reader          *reader    // nil unless one runs
 	lastScan        *tableScan // it belongs to the reader while that reads rows
@@ -44,6 +46,7 @@ type stream struct {
 	isSplit         bool // the current database transaction is in several Kafka transactions
 	lastCommit      time.Time
 	lastCompared    time.Time
+	deadline        time.Time     // of receiveFor
 	silence         time.Duration // spent waiting since the last message
 }
 
@@ -122,12 +125,20 @@ func (s *stream) isCopying() bool { return slices.ContainsFunc(s.tables, (*table
 
 // receiveFor handles the messages that arrive within an interval.
 func (s *stream) receiveFor(ctx context.Context, interval time.Duration) error {
-	if err := s.replication.setDeadline(time.Now().Add(interval)); err != nil {
+	s.deadline = time.Now().Add(interval)
+	if err := s.replication.setDeadline(s.deadline); err != nil {
 		return err
 	}
 	s.silence += interval
 	for {
-		message, err := s.replication.receive()
+		if len(s.ahead.messages) > 0 && time.Now().After(s.deadline) {
+			return nil
+		}
+		message := s.ahead.pop()
+		var err error
+		if message == nil {
+			message, err = s.replication.receive()
+		}
 		if err != nil {
 			return fmt.Errorf("read the replication slot %s: %w", s.slot(), err)
 		}
@@ -135,7 +146,7 @@ func (s *stream) receiveFor(ctx context.Context, interval time.Duration) error {
 			return s.checkSilence(ctx)
 		}
 		s.silence = 0
-		if err := s.handle(ctx, &cursor{rest: message}); err != nil {
+		if err := s.handle(ctx, message); err != nil {
 			return err
 		}
 	}
@@ -203,7 +214,7 @@ func (s *stream) compare(ctx context.Context) error {
 		return err
 	}
 	s.lastCompared, s.isComparisonDue = time.Now(), false
-	s.visible = visibility{} // before the transaction IDs wrap around
+	s.visible, s.horizon = visibility{}, horizon{} // before the transaction IDs wrap around
 	if err := s.prepareCopies(ctx); err != nil {
 		return err
 	}
@@ -256,12 +267,11 @@ func (s *stream) confirm() {
 	}
 }
 
-func (s *stream) handle(ctx context.Context, m *cursor) error {
-	if m.byte() == pglogrepl.PrimaryKeepaliveMessageByteID {
+func (s *stream) handle(ctx context.Context, message []byte) error {
+	m := &cursor{rest: message}
+	switch kind := m.messageKind(); kind {
+	case pglogrepl.PrimaryKeepaliveMessageByteID:
 		return s.handleKeepalive(m)
-	}
-	m.take(3 * 8) // two LSNs and a time, which say nothing about the order of changes
-	switch kind := m.byte(); kind {
 	case 'B':
 		return s.handleBegin(ctx, m)
 	case 'C':

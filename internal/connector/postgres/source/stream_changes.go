@@ -40,7 +40,7 @@ func (s *stream) changeRow(ctx context.Context, kind byte, m *cursor) error {
 		s.requestCopy(to.table, "it was changed while it had no key")
 		return nil
 	}
-	if err := s.readOmitted(ctx, to, c.after); err != nil {
+	if err := s.readOmitted(ctx, to); err != nil {
 		return err
 	}
 	switch {
