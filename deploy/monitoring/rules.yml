@@ -420,6 +420,13 @@ groups:
         annotations:
           summary: "The PostgreSQL {{ $labels.kind }} {{ $labels.connector }}, or one of its tables, is not working"
           runbook: docs/operate/runbook.md#moldauconnectorstopped
+      - alert: MoldauConnectorOutdatedTable
+        expr: max by (connector) (moldau_pg_outdated_tables) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A migration has changed old rows without records, so topics of the source {{ $labels.connector }} differ from their tables"
+          runbook: docs/operate/runbook.md#moldauconnectoroutdatedtable
       - alert: MoldauConnectorRetainsWAL
         expr: max by (connector) (moldau_pg_retained_wal_bytes) > 2 * 1024^3
         for: 10m

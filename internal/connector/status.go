@@ -122,6 +122,10 @@ func (r *Runner) writeMetrics(w *metric.Writer) {
 		return
 	}
 	w.IntGauge(prefix+"stopped_tables", "Tables that an error has stopped.", s.StoppedTables(), labels...)
+	if r.Kind == admin.ConnectorSource {
+		w.IntGauge(prefix+"outdated_tables", "Tables whose old rows a migration has changed without records.",
+			s.OutdatedTables(), labels...)
+	}
 	if s.RetainedWALBytes != nil {
 		w.Gauge(prefix+"retained_wal_bytes", "WAL that PostgreSQL keeps for the slot of a source.",
 			float64(*s.RetainedWALBytes), labels...)

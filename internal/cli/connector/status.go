@@ -17,13 +17,17 @@ import (
 
 // NewStatus returns the subcommand status for the connectors of a system.
 func NewStatus(c *command.CLI, system admin.ConnectorSystem) *cobra.Command {
+	outdated := ""
+	if system == admin.Postgres {
+		outdated = "\nIt also fails while a migration has left a table of a source outdated."
+	}
 	return c.Watchable(&cobra.Command{
 		Use:   "status [NAME]",
 		Short: "Show what the connectors are doing",
 		Long: `Show the state of each connector and its tables. It needs access only to the brokers,
 because connectors report to the topic ` + system.StatusTopic() + ` every five seconds.
 
-With a NAME, it fails unless that connector and all its tables are working.`,
+With a NAME, it fails unless that connector and all its tables are working.` + outdated,
 		Example: fmt.Sprintf("  moldau %s status\n  moldau %[1]s status shop -o json", system),
 		Args:    command.ArgsBetween(0, 1),
 		RunE: c.WithClient(func(ctx context.Context, cl *command.Client, args []string) error {
@@ -44,6 +48,10 @@ With a NAME, it fails unless that connector and all its tables are working.`,
 			for _, s := range connectors {
 				if !s.IsWorking() {
 					return fmt.Errorf("the %s %s is not working", s.Kind, s.Name)
+				}
+				if n := s.OutdatedTables(); n > 0 {
+					return fmt.Errorf("the %s %s has %s, whose old rows have changed without records",
+						s.Kind, s.Name, humanize.Plural(int64(n), "outdated table"))
 				}
 			}
 			return nil

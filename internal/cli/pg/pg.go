@@ -23,6 +23,7 @@ func New(c *command.CLI) *cobra.Command {
 		newPostgresSource(c),
 		newPostgresSink(c),
 		newPostgresResync(c),
+		newPostgresDismiss(c),
 		cliconnector.NewStatus(c, admin.Postgres),
 		cliconnector.NewForget(c, admin.Postgres, "Its topics, its position and everything in the database stay.\n"+
 			"The replication slot of a source retains WAL until you drop it."),

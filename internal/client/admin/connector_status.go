@@ -98,6 +98,10 @@ type ConnectorTable struct {
 	DeadLetters  int64  `json:"deadLetters,omitempty"`
 }
 
+// TableOutdated is the ConnectorTable.State of a source's table whose old rows a migration has changed
+// without records. Its changes are still written, and its Warning has the cause and the remedies.
+const TableOutdated = "outdated"
+
 // ID returns the key of a connector's reports, which is also the prefix of its groups.
 func (s ConnectorSystem) ID(kind ConnectorKind, name string) string {
 	return connectorname.ID(string(s), string(kind), name)
@@ -117,6 +121,16 @@ func (s ConnectorStatus) IsWorking() bool {
 func (s ConnectorStatus) StoppedTables() (n int) {
 	for _, table := range s.Tables {
 		if table.Error != "" {
+			n++
+		}
+	}
+	return n
+}
+
+// OutdatedTables returns the number of tables in the state TableOutdated.
+func (s ConnectorStatus) OutdatedTables() (n int) {
+	for _, table := range s.Tables {
+		if table.State == TableOutdated {
 			n++
 		}
 	}

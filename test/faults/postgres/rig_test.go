@@ -4,6 +4,8 @@ import (
 	"context"
 	"flag"
 	"fmt"
+	"io"
+	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -260,4 +262,23 @@ func (c *connector) awaitStop(texts ...string) {
 	for _, text := range texts {
 		c.awaitOutput(text)
 	}
+}
+
+// awaitMetrics waits until the metrics of a connector with --metrics-address match a pattern.
+func (c *connector) awaitMetrics(pattern string) {
+	c.t.Helper()
+	c.awaitOutput("/metrics")
+	url := regexp.MustCompile(`http://\S+/metrics`).FindString(c.output.String())
+	patiently.UntilNoError(c.t, "the metrics match "+pattern, func() error {
+		response, err := http.Get(url)
+		if err != nil {
+			return err
+		}
+		defer response.Body.Close()
+		body, err := io.ReadAll(response.Body)
+		if err == nil && !regexp.MustCompile(pattern).Match(body) {
+			err = fmt.Errorf("got:\n%s", body)
+		}
+		return err
+	})
 }

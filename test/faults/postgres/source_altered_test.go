@@ -128,7 +128,7 @@ func TestSourceFollowsAlteredTables(t *testing.T) {
 					t.Errorf("%s: got a needless warning: %s", a.statements, line)
 				}
 			}
-			r.awaitStatus(0, "older records may differ")
+			r.awaitStatus(1, "older records may differ")
 		})
 	}
 }
@@ -330,6 +330,7 @@ func testAlteredTopics(base *rig) {
 	source = r.stream(list)
 	r.awaitWarning(source, "trimmed", "records were deleted")
 	r.awaitWarning(source, "written_while_down", "another producer")
+	r.awaitStatus(0, "records were deleted", "another producer")
 
 	r.resync("--tables", "trimmed,written")
 	for _, table := range []string{"a", "recreated", "grown", "trimmed", "written"} {

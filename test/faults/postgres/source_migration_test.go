@@ -58,7 +58,7 @@ func TestConversionWarnsUntilARequestedResync(t *testing.T) {
 	r.awaitEqual("a")
 	source.stop()
 	r.stream("*")
-	r.awaitStatus(0, "column cents was converted")
+	r.awaitStatus(1, "column cents was converted")
 	r.resync("--tables", "public.a")
 	patiently.Until(r.t, "the warning ends", func() bool {
 		output, code := r.run("status", r.name)
@@ -103,4 +103,39 @@ func TestSourceMakesNoCopyThatRevealsOrDeletes(t *testing.T) {
 	source = r.stream("*")
 	r.awaitWarning(source, "a", "no longer left out")
 	r.awaitWarning(source, "events", "a resync deletes the rows")
+
+	r.moldau("pg", "dismiss", r.name)
+	r.awaitStatus(0, "a resync deletes the rows")
+	r.exec("ALTER TABLE events ADD y int DEFAULT 1")
+	r.awaitWarning(source, "events", "column y was added with values for the existing rows, and a resync deletes")
+}
+
+func TestStatusFailsUntilAResyncOrADismissal(t *testing.T) {
+	t.Parallel()
+	r := withSource(newRig(t), plainTable+"; CREATE TABLE outbox (id int PRIMARY KEY); INSERT INTO outbox VALUES (1)")
+	source := r.stream("a,outbox")
+	r.exec("ALTER TABLE a ADD active bool NOT NULL DEFAULT true; ALTER TABLE outbox ADD kind text DEFAULT 'x'")
+	r.awaitStatus(1, "2 outdated tables", "pg dismiss "+r.name+" --tables public.outbox")
+
+	// Neither a lesser warning nor a restart ends the alarm.
+	source.stop()
+	r.resync("--no-copy")
+	source = r.stream("a,outbox", "--metrics-address", "127.0.0.1:0")
+	r.awaitWarning(source, "a", "--no-copy")
+	r.awaitStatus(1, "2 outdated tables", "column active was added")
+	source.awaitMetrics(`moldau_pg_outdated_tables{.*} 2\n`)
+
+	r.moldau("pg", "dismiss", r.name, "--tables", "outbox")
+	r.awaitStatus(1, "1 outdated table,")
+	r.resync("--tables", "a")
+	r.awaitEqual("a")
+	r.awaitStatus(0, "column kind was added")
+	source.awaitMetrics(`moldau_pg_outdated_tables{.*} 0\n`)
+
+	source.stop()
+	r.stream("a,outbox")
+	r.awaitStatus(0, "column kind was added")
+	r.exec("ALTER TABLE outbox RENAME kind TO type")
+	r.awaitStatus(1, "1 outdated table,", "column kind was renamed")
+	r.awaitRecords("outbox", `r {"id":1} {"id":1}`)
 }

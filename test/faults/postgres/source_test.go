@@ -2,12 +2,10 @@ package postgres
 
 import (
 	"fmt"
-	"io"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
-	"regexp"
 	"strings"
 	"sync"
 	"syscall"
@@ -212,17 +210,7 @@ func TestSourceReleasesWALWhileIdle(t *testing.T) {
 	slot := fmt.Sprintf("FROM pg_replication_slots WHERE slot_name = '%s'", r.slot())
 	r.await(fmt.Sprintf("SELECT confirmed_flush_lsn >= '%s' %s", written, slot), "t")
 
-	address := regexp.MustCompile(`http://\S+/metrics`).FindString(source.output.String())
-	want := regexp.MustCompile(`(?s)moldau_pg_retained_wal_bytes\{.*moldau_pg_source_records_total\{\S+ 1\n`)
-	patiently.Until(t, "the metrics are complete", func() bool {
-		response, err := http.Get(address)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer response.Body.Close()
-		page, _ := io.ReadAll(response.Body)
-		return want.Match(page)
-	})
+	source.awaitMetrics(`(?s)moldau_pg_retained_wal_bytes\{.*moldau_pg_source_records_total\{\S+ 1\n`)
 	source.stop()
 	r.stream("a") // it would stop if the slot were ahead
 }

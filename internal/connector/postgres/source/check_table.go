@@ -22,21 +22,6 @@ func fixable(sql, format string, args ...any) postgres.Finding {
 	return postgres.Finding{Problem: fmt.Sprintf(format, args...), SQL: sql}
 }
 
-func (s *Source) olderRecordsWarning(t *table) (findings postgres.Findings) {
-	if t.awaitsCopy() || t.current == nil {
-		return nil
-	}
-	const format = "older records may differ from the table %s, because %s"
-	if t.Warning != "" {
-		findings = append(findings, warning(s.resyncHint(t.Name), format, t.Name, t.Warning))
-	}
-	if len(t.Conversions) > 0 {
-		causes := strings.Join(t.Conversions, " and ")
-		findings = append(findings, warning(s.conversionHint(t), "the rows of sinks and "+format, t.Name, causes))
-	}
-	return findings
-}
-
 // checkTable says what keeps a table with the definition d from being followed. Running the SQL of the
 // findings in their order never makes PostgreSQL reject the application's writes.
 func (in *inspection) checkTable(t *table, d *definition, p publication) postgres.Findings {

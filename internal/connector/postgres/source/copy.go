@@ -147,19 +147,22 @@ func (s *stream) beginCopy(ctx context.Context, t *table, topic *topicInfo) erro
 	}
 	t.Encoding = s.Encoding
 	t.KeyForm, t.KeySchemaID = e.keyForm, e.keySchemaID
-	t.Warning = ""
-	if t.IsCopyRequested {
-		t.IsCopyRequested = false
-		t.Conversions = nil
-	} else {
-		s.noteConversions(t, d)
+	if !t.SkipsCopy { // only a copy corrects the older records
+		t.Warning, t.loggedWarning = "", ""
 	}
+	switch {
+	case !t.IsCopyRequested:
+		s.noteConversions(t, d)
+	case !t.SkipsCopy:
+		t.Conversions = nil
+	}
+	t.IsCopyRequested = false
 	t.isMigrating = false
 	t.copyError = nil
 	if t.SkipsCopy {
 		t.SkipsCopy = false
 		t.Phase = phaseStreaming
-		s.warn(t, "its copy was skipped with --no-copy")
+		s.warn(t, causeSkippedCopy)
 	} else {
 		t.Copy = &tableCopy{Starts: slices.Clone(topic.ends[:len(t.output.ends)])}
 		t.Layout.CopyStarts, t.Layout.TopicID = t.Copy.Starts, t.TopicID

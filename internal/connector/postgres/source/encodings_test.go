@@ -14,6 +14,8 @@ func TestEncodings(t *testing.T) {
 		positionKey:             golden.JSON[position](),
 		postgres.TableKeyPrefix: golden.JSON[table](),
 		resyncKeyPrefix:         golden.JSON[ResyncOptions](),
+		dismissalKeyPrefix:      []byte(dismissalValue),
+		"harmless warnings":     fmt.Appendf(nil, "%q", []string{causeSkippedCopy, causeOmittedValues, causeDeletedRecords, causeOtherProducer}),
 		"version and phases":    fmt.Append(nil, stateVersion, []phase{phaseCopying, phaseStreaming, phaseResyncing}),
 	})
 }

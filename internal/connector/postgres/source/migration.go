@@ -11,7 +11,7 @@ import (
 
 // A migration can change the old rows of a table without a record. A matched table is then copied again,
 // so that nobody has to act. A listed table gets a warning instead, for consumers that want no repeated
-// rows, and so does one whose copy would be expensive.
+// rows, and so does one whose copy would be expensive. The warning makes the table outdated.
 //
 // A converted column only gets a warning. The same migration may run later in a sink's database, where it
 // would convert the copied values a second time.
@@ -191,12 +191,16 @@ func (s *session) noteConversions(t *table, next *definition) {
 	}
 	for _, c := range t.Definition.writtenColumns() {
 		cause := t.Definition.conversionOf(c, next)
-		if cause == "" || slices.Contains(t.Conversions, cause) {
+		if cause == "" {
+			continue
+		}
+		t.IsDismissed = false
+		if slices.Contains(t.Conversions, cause) {
 			continue
 		}
 		t.Conversions = append(t.Conversions, cause)
 		s.Runner.Log.Warn("the rows of sinks and older records may differ from the table", "table", t.Name.String(),
-			"cause", cause, "remedy", s.conversionHint(t))
+			"cause", cause, "remedy", s.dismissalHint(t)+s.conversionHint(t))
 	}
 }
 

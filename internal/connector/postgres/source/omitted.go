@@ -58,7 +58,7 @@ func (s *stream) readOmitted(ctx context.Context, to *target) error {
 	for i := 0; isMigrated && err == nil && i < len(omitted); i++ {
 		var isLost bool
 		if isLost, err = s.fillFromTable(ctx, to, omitted[i:i+1]); isLost {
-			s.warn(to.table, "large values were omitted from updates before a migration")
+			s.warn(to.table, causeOmittedValues)
 		}
 	}
 	return err

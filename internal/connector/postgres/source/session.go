@@ -39,7 +39,7 @@ func (s *Source) runSession(ctx context.Context) error {
 		if err := s.trySession(ctx); !errors.Is(err, errStateChanged) {
 			return err
 		}
-		s.Runner.Log.Info("restarting, because a resync was requested or a topic was altered")
+		s.Runner.Log.Info("restarting, because a resync or a dismissal was requested, or a topic was altered")
 	}
 }
 
@@ -122,6 +122,9 @@ func (s *session) prepare(ctx context.Context) error {
 			return err
 		}
 	}
+	if err := s.applyDismissals(ctx); err != nil {
+		return err
+	}
 	if err := s.commit(ctx); err != nil {
 		return err
 	}
@@ -166,17 +169,6 @@ func (s *session) requestCopy(t *table, cause string) {
 	t.CopyCause = cause
 	t.awaitCopy()
 	s.Runner.Log.Info("the table will be copied again", "table", t.Name.String(), "cause", cause)
-}
-
-// warn reports until the next copy that the older records of a table may differ from its rows.
-func (s *session) warn(t *table, cause string) {
-	if t.Warning == cause || t.awaitsCopy() {
-		return
-	}
-	t.Warning = cause
-	t.hasUnsavedState = true
-	s.Runner.Log.Warn("older records may differ from the table", "table", t.Name.String(), "cause", cause,
-		"remedy", s.resyncHint(t.Name))
 }
 
 func (s *Source) logFindings(findings postgres.Findings) {
@@ -288,6 +280,8 @@ func (s *session) statusOf(t *table) admin.ConnectorTable {
 		status.State = "waiting"
 	case !t.isUsable():
 		status.State = "skipped"
+	case t.isOutdated():
+		status.State = admin.TableOutdated
 	}
 	return status
 }

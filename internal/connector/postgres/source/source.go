@@ -29,6 +29,7 @@ import (
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/client/schemas"
 	"github.com/moldau/moldau/internal/connector/postgres"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/kit/metric"
 )
 
@@ -89,7 +90,8 @@ func (s *Source) resyncAllHint() string {
 }
 
 func (s *Source) resyncHint(table TableName) string {
-	return fmt.Sprintf("to copy the table again, run: moldau pg resync %s --tables %s", s.Runner.Name, table)
+	return fmt.Sprintf("to copy the table again, run: moldau pg resync %s --tables %s",
+		s.Runner.Name, humanize.ShellWord(table.String()))
 }
 
 // reportRetainedWAL keeps reporting how much WAL PostgreSQL retains for the slot. It runs outside

@@ -21,6 +21,9 @@ const (
 	positionKey = "position"
 	// resyncKeyPrefix, alone or followed by schema.table, is a request of `moldau pg resync`.
 	resyncKeyPrefix = "resync/"
+	// dismissalKeyPrefix, alone or followed by schema.table, is a request of `moldau pg dismiss`.
+	dismissalKeyPrefix = "dismiss/"
+	dismissalValue     = "{}"
 )
 
 const stateVersion = 1
@@ -74,6 +77,8 @@ type table struct {
 	Warning string    `json:"warning,omitempty"` // why older records may differ from their rows
 	// Conversions describes the columns that were converted since a user has last asked for a copy.
 	Conversions []string `json:"conversions,omitempty"`
+	// IsDismissed says that a user has accepted the differences that Warning and Conversions describe.
+	IsDismissed bool `json:"isDismissed,omitempty"`
 	// Copy is nil unless a copy has begun and not ended.
 	Copy *tableCopy `json:"copy,omitempty"`
 	// CopyCause says why the source has decided on the awaited or running copy.
@@ -111,6 +116,7 @@ type table struct {
 	hasUnsavedState bool     // the stored fields have changed since the last commit
 	rows            int64    // records written in this session
 	omittedReads    int64    // queries for omitted values in this session
+	loggedWarning   string   // the last cause of warn
 	unknownColumns  []string // see noteStreamedColumns
 
 	// These are from the last comparison. current is nil if the table does not exist, and is replaced
@@ -160,10 +166,11 @@ type ResyncOptions struct {
 
 // state is the content of the position topic.
 type state struct {
-	position *position                // nil if there is none
-	tables   map[string]*table        // by schema.table
-	resyncs  map[string]ResyncOptions // by schema.table, or "" for all
-	topic    *topicInfo               // nil if the position topic does not exist
+	position   *position                // nil if there is none
+	tables     map[string]*table        // by schema.table
+	resyncs    map[string]ResyncOptions // by schema.table, or "" for all
+	dismissals []string                 // likewise
+	topic      *topicInfo               // nil if the position topic does not exist
 }
 
 func (st *state) hasResyncOfAll() bool {
@@ -219,6 +226,10 @@ func (st *state) decode(key string, value []byte) error {
 		st.resyncs[name] = request
 		return err
 	}
+	if name, isDismissal := strings.CutPrefix(key, dismissalKeyPrefix); isDismissal {
+		st.dismissals = append(st.dismissals, name)
+		return nil
+	}
 	if name, isTable := strings.CutPrefix(key, postgres.TableKeyPrefix); isTable {
 		t := &table{}
 		st.tables[name] = t
@@ -241,19 +252,31 @@ func (st *state) decode(key string, value []byte) error {
 // Without tables, it copies all, and starts over with a new slot if it cannot continue. The source obeys
 // at its next comparison, or when it starts.
 func Resync(ctx context.Context, client *kgo.Client, name string, tables []TableName, options ResyncOptions) error {
+	value, _ := json.Marshal(options) // it has no type that can fail
+	return writeRequests(ctx, client, name, resyncKeyPrefix, tables, value)
+}
+
+// Dismiss asks a source to accept that the older records of some tables, or without any of all, differ
+// from their rows. It covers the migrations that the source has noticed when it obeys, and no later ones.
+func Dismiss(ctx context.Context, client *kgo.Client, name string, tables []TableName) error {
+	return writeRequests(ctx, client, name, dismissalKeyPrefix, tables, []byte(dismissalValue))
+}
+
+func writeRequests(
+	ctx context.Context, client *kgo.Client, name, prefix string, tables []TableName, value []byte,
+) error {
 	kafka := newCluster(client)
 	if _, err := kafka.ensurePositionTopic(ctx, name); err != nil {
 		return err
 	}
-	keys := []string{resyncKeyPrefix}
+	keys := []string{prefix}
 	if len(tables) > 0 {
 		keys = nil
 	}
 	for _, table := range tables {
-		keys = append(keys, resyncKeyPrefix+table.String())
+		keys = append(keys, prefix+table.String())
 	}
 	topic := connectorname.PositionTopic(name)
-	value, _ := json.Marshal(options) // it has no type that can fail
 	var requests []*kgo.Record
 	for _, key := range keys {
 		requests = append(requests, &kgo.Record{Topic: topic, Key: []byte(key), Value: value})

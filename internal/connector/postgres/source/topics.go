@@ -113,13 +113,13 @@ func (s *session) compareRecords(ctx context.Context, t *table, topic *topicInfo
 		start, end := topic.starts[p], topic.ends[p]
 		isTrimmed := start > t.VerifiedStarts[p] && !topic.hasRetention()
 		if isTrimmed || end < verifiedEnd {
-			s.warn(t, fmt.Sprintf("records were deleted from partition %d of its topic", p))
+			s.warn(t, fmt.Sprintf("%s %d of its topic", causeDeletedRecords, p))
 		} else if end > t.output.ends[p] {
 			unverified := admin.OffsetRange{Start: max(verifiedEnd, start), End: end}
 			err := s.kafka.admin.ReadCommittedRecords(ctx, t.topic, int32(p), unverified, func(r admin.Record) bool {
 				isOwn := slices.ContainsFunc(r.Headers, isOwnHeader)
 				if !isOwn {
-					s.warn(t, fmt.Sprintf("another producer has written offset %d of partition %d", r.Offset, p))
+					s.warn(t, fmt.Sprintf("%s offset %d of partition %d", causeOtherProducer, r.Offset, p))
 				}
 				return isOwn
 			})

@@ -37,7 +37,7 @@ export function connectorsPage(page) {
       { name: 'Connector', value: (t) => t.connector },
       { name: 'Table', value: (t) => t.table },
       { name: 'Topic', value: (t) => t.topic, cell: (t) => topicLink(t.topic) },
-      { name: 'State', value: (t) => t.state, cell: (t) => badge(t.state, t.error ? 'bad' : '') },
+      { name: 'State', value: (t) => t.state, cell: (t) => badge(t.state, t.error || t.state === 'outdated' ? 'bad' : '') },
       { ...numeric('Rows', (t) => t.rows), cell: rows },
       numeric('Lag', (t) => t.lag),
       numeric('Dead letters', (t) => t.deadLetters),

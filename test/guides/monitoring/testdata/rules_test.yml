@@ -1,7 +1,7 @@
 # Unit tests of the alerts that a healthy test cluster cannot exercise, for "promtool test rules".
 rule_files: [../../../../deploy/monitoring/rules.yml]
 tests:
-  - name: a connector has exited, one retries, one has a stopped table, and one has a standby
+  - name: a connector has exited, one retries, one has a stopped table, one an outdated one, and one has a standby
     interval: 1m
     input_series:
       - {series: 'moldau_pg_active{kind="sink", connector="exited"}', values: 1x2}
@@ -9,6 +9,8 @@ tests:
       - {series: 'moldau_pg_active{kind="sink", connector="retries"}', values: 1x30}
       - {series: 'moldau_pg_running{kind="sink", connector="retries"}', values: 0x30}
       - {series: 'moldau_pg_stopped_tables{kind="source", connector="table"}', values: 1x30}
+      - {series: 'moldau_pg_outdated_tables{kind="source", connector="migrated"}', values: 1x30}
+      - {series: 'moldau_pg_outdated_tables{kind="source", connector="table"}', values: 0x30}
       - {series: 'moldau_pg_retained_wal_bytes{kind="source", connector="table"}', values: 3000000000x30}
       - {series: 'moldau_pg_active{kind="sink", connector="fine", instance="a"}', values: 1x30}
       - {series: 'moldau_pg_running{kind="sink", connector="fine", instance="a"}', values: 1x30}
@@ -19,6 +21,7 @@ tests:
         eval_time: 30m
         exp_samples:
           - {labels: '{connector="exited"}', value: 1}
+          - {labels: '{connector="migrated"}', value: 1}
           - {labels: '{connector="retries"}', value: 1}
           - {labels: '{connector="table"}', value: 2}
   - name: an Iceberg sink has exited, one falls behind, and one keeps up
