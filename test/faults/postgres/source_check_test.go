@@ -77,14 +77,19 @@ func TestSourceCheckKeepsUpdatesWorking(t *testing.T) {
 
 func TestSourceRejectsWhatSQLCannotFix(t *testing.T) {
 	t.Parallel()
+	// These names are too long to be escaped.
+	schema := strings.Repeat("ä", 31)
+	first, second := schema+"."+schema, schema+"."+strings.Repeat("ö", 31)
 	r := withSource(newRig(t), plainTable+`CREATE TABLE swap (id int PRIMARY KEY DEFERRABLE);
-		CREATE VIEW v AS SELECT 1; CREATE TABLE "a b" (id int PRIMARY KEY); CREATE TABLE a_b (id int PRIMARY KEY);
+		CREATE VIEW v AS SELECT 1; CREATE SCHEMA `+schema+`;
+		CREATE TABLE `+first+` (id int PRIMARY KEY); CREATE TABLE `+second+` (id int PRIMARY KEY);
 		CREATE TABLE p (id int PRIMARY KEY) PARTITION BY LIST (id); CREATE TABLE p1 PARTITION OF p DEFAULT`)
 	r.moldau("topic", "create", r.topic("a"), "-c", "flush.messages=1000")
 	if err := r.kafka.ProduceSync(t.Context(), &kgo.Record{Topic: r.topic("a")}).FirstErr(); err != nil {
 		t.Fatal(err)
 	}
-	r.checkFails("a,swap,v,a b,a_b,p1,absent", "deferrable", "public.v is not a table", "would share the topic",
+	r.checkFails("a,swap,v,p1,absent,"+first+","+second, "deferrable", "public.v is not a table",
+		"would share the topic",
 		"public.p1 is a partition", "public.absent does not exist", "cleanup.policy=delete", "flush.messages=",
 		"records of which the source knows nothing")
 }

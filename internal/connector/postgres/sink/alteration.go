@@ -26,7 +26,8 @@ func (w *writer) alteration(ctx context.Context, c change, bad *badRecord) (_ st
 			}
 		}
 		if sqlType != "" {
-			actions = append(actions, "ADD "+pgx.Identifier{field.name}.Sanitize()+" "+sqlType)
+			name := cmp.Or(d.schemaField(c.schema, field.name).column, field.name)
+			actions = append(actions, "ADD "+pgx.Identifier{name}.Sanitize()+" "+sqlType)
 		}
 	}
 	for _, column := range d.table.columns {

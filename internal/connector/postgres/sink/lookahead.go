@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/connector/postgres"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 const (
@@ -122,5 +123,10 @@ func (f *feed) migratedRemedy(r *kgo.Record) string {
 		return "If the table's key is already migrated, truncate the table and let the sink fill it again."
 	}
 	source, table, _ := strings.Cut(f.Topic, ".")
-	return fmt.Sprintf("If the table is already migrated, run `moldau pg resync %s --tables %s`.", source, table)
+	schema, name, isQualified := strings.Cut(table, ".")
+	if isQualified {
+		table = postgres.ParseTopicPart(schema) + "." + postgres.ParseTopicPart(name)
+	}
+	return fmt.Sprintf("If the table is already migrated, run `moldau pg resync %s --tables %s`.",
+		source, humanize.ShellWord(table))
 }

@@ -56,7 +56,7 @@ type Route struct {
 func DefaultRoute(topic string) Route {
 	name := pgx.Identifier{topic}
 	if parts := strings.Split(topic, "."); len(parts) == 3 {
-		name = parts[1:]
+		name = pgx.Identifier{postgres.ParseTopicPart(parts[1]), postgres.ParseTopicPart(parts[2])}
 	}
 	return Route{Topic: topic, Table: name.Sanitize()}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -142,6 +143,10 @@ func (t *table) scanColumns(rows pgx.Rows) (err error) {
 		return err
 	}
 	t.byName = map[string]int{}
+	// If columns share a lossy name, it is that of the oldest, because later ones get escaped names.
+	for i, c := range slices.Backward(t.columns) {
+		t.byName[postgres.LossyAvroName(c.Name)] = i
+	}
 	for i, c := range t.columns {
 		t.byName[postgres.AvroName(c.Name)] = i
 	}

@@ -97,6 +97,7 @@ func checkTimeUnits(units map[string]time.Duration, feeds []*feed) (findings pos
 type schemaField struct {
 	unit    timeUnit
 	sqlType string // from connector.PostgresTypeProperty
+	column  string // from postgres.ColumnNameProperty
 }
 
 // schemaField returns the field of a schema for a column. It parses each schema only once.
@@ -111,7 +112,7 @@ func (d *decoder) schemaField(s schema, name string) schemaField {
 	if field, exists := fields[name]; exists || len(fields) == 0 {
 		return field
 	}
-	return fields[postgres.AvroName(name)]
+	return cmp.Or(fields[postgres.AvroName(name)], fields[postgres.LossyAvroName(name)])
 }
 
 // schema describes a document. The functions below read the schemas of Kafka Connect's JSON
@@ -138,7 +139,11 @@ func parseFields(s schema) map[string]schemaField {
 	parsed := map[string]schemaField{}
 	for name, field := range fields {
 		sqlType := typeSyntax.FindString(property(field, connector.PostgresTypeProperty))
-		parsed[name] = schemaField{findUnit(field), sqlType}
+		column := property(field, postgres.ColumnNameProperty)
+		if postgres.AvroName(column) != name { // the field would not find a column of that name
+			column = ""
+		}
+		parsed[name] = schemaField{findUnit(field), sqlType, column}
 	}
 	return parsed
 }

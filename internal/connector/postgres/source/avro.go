@@ -30,23 +30,28 @@ type avroRecord struct {
 type avroField struct {
 	avroType
 	name    string
+	column  string // empty unless the schema states it
 	sqlType string
 	index   int // in a row
 }
 
-func newAvroKey(topic string, fields []field, indexes []int) *avroRecord {
-	r := &avroRecord{subject: topic + "-key", isKey: true}
+func newAvroKey(t *table, fields []field, indexes []int) *avroRecord {
+	r := &avroRecord{subject: t.Topic + "-key", isKey: true}
 	for _, i := range indexes {
-		f := fields[i]
-		r.fields = append(r.fields, avroField{avroType: avroKeyType(f), name: postgres.AvroName(f.name), index: i})
+		name, _ := t.avroNaming(fields[i].name)
+		r.fields = append(r.fields, avroField{avroType: avroKeyType(fields[i]), name: name, index: i})
 	}
 	return r
 }
 
-func newAvroValue(topic string, fields []field) *avroRecord {
-	r := &avroRecord{subject: topic + "-value"}
+func newAvroValue(t *table, fields []field) *avroRecord {
+	r := &avroRecord{subject: t.Topic + "-value"}
 	for i, f := range fields {
-		value := avroField{avroType: avroTypeOf(f), name: postgres.AvroName(f.name), sqlType: f.typeName, index: i}
+		name, isStated := t.avroNaming(f.name)
+		value := avroField{avroType: avroTypeOf(f), name: name, sqlType: f.typeName, index: i}
+		if isStated {
+			value.column = f.name
+		}
 		r.fields = append(r.fields, value)
 	}
 	return r
@@ -61,9 +66,12 @@ func (r *avroRecord) schema() string {
 			field["default"] = nil
 			field[connector.PostgresTypeProperty] = f.sqlType
 		}
+		if f.column != "" {
+			field[postgres.ColumnNameProperty] = f.column
+		}
 		fields = append(fields, field)
 	}
-	record := map[string]any{"type": "record", "name": postgres.AvroName(r.subject), "fields": fields}
+	record := map[string]any{"type": "record", "name": postgres.LossyAvroName(r.subject), "fields": fields}
 	text, _ := json.Marshal(record) // it has no type that can fail
 	return string(text)
 }

@@ -301,7 +301,7 @@ func (in *inspection) checkTopics(ctx context.Context) error {
 		return err
 	}
 	for _, t := range in.tables {
-		if topic := topics[t.topic]; topic != nil && t.TopicID != "" {
+		if topic := topics[t.Topic]; topic != nil && t.TopicID != "" {
 			in.findings = append(in.findings, topic.checkConfigs()...)
 		}
 	}
@@ -318,23 +318,23 @@ func (in *inspection) checkNewTopics(ctx context.Context) error {
 	}
 	owners := map[string]*table{}
 	for _, t := range in.tables {
-		if t.TopicID != "" || owners[t.topic] == nil {
-			owners[t.topic] = t
+		if t.TopicID != "" || owners[t.Topic] == nil {
+			owners[t.Topic] = t
 		}
 	}
 	for _, t := range tables {
 		t.topicFindings = nil
 		_, isResyncRequested := in.stored.resyncOf(t.Name)
-		switch topic := topics[t.topic]; {
-		case owners[t.topic] != t:
+		switch topic := topics[t.Topic]; {
+		case owners[t.Topic] != t:
 			t.topicFindings = postgres.Findings{problem("follow one of them with another source",
-				"the tables %s and %s would share the topic %s", owners[t.topic].Name, t.Name, t.topic)}
+				"the tables %s and %s would share the topic %s", owners[t.Topic].Name, t.Name, t.Topic)}
 		case topic == nil:
 		case topic.isEmpty() || isResyncRequested || t.SkipsCopy:
 			t.topicFindings = topic.checkConfigs()
 		default:
 			t.topicFindings = append(topic.checkConfigs(), problem("delete the topic, or, "+in.resyncHint(t.Name),
-				"the topic %s has records of which the source knows nothing", t.topic))
+				"the topic %s has records of which the source knows nothing", t.Topic))
 		}
 	}
 	return nil
@@ -342,7 +342,7 @@ func (in *inspection) checkNewTopics(ctx context.Context) error {
 
 func topicsOf(tables []*table) (topics []string) {
 	for _, t := range tables {
-		topics = append(topics, t.topic)
+		topics = append(topics, t.Topic)
 	}
 	return topics
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -42,13 +41,6 @@ func tableConfigs() map[string]*string {
 	configs["min.compaction.lag.ms"] = new(strconv.FormatInt(MinCompactionLag.Milliseconds(), 10))
 	configs["max.message.bytes"] = new("8388608") // a row above the limit holds back all tables
 	return configs
-}
-
-var notInTopicName = regexp.MustCompile(`[^A-Za-z0-9._-]`)
-
-// topicOf can give two tables the same topic. checkNewTopics rejects that.
-func (s *Source) topicOf(table TableName) string {
-	return s.Runner.Name + "." + notInTopicName.ReplaceAllString(table.String(), "_")
 }
 
 // cluster creates, describes and reads topics.

@@ -181,7 +181,7 @@ func (s *session) setDefinition(ctx context.Context, t *table, d *definition) er
 	t.noteDroppedColumns(d)
 	t.Definition = *d
 	t.unknownColumns = nil
-	t.Layout.Topic = t.topic
+	t.Layout.Topic = t.Topic
 	t.Layout.IsDropped = false
 	t.Layout.Key = namesOf(d.keyColumns())
 	t.Layout.Columns = nil

@@ -122,7 +122,7 @@ func (s *stream) beginCopies(ctx context.Context) error {
 		return err
 	}
 	for _, t := range tables {
-		switch err := s.beginCopy(ctx, t, topics[t.topic]); {
+		switch err := s.beginCopy(ctx, t, topics[t.Topic]); {
 		case errors.Is(err, errSchemaRejected):
 			s.postponeCopy(t, err)
 		case err != nil:

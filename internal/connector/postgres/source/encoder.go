@@ -106,8 +106,8 @@ func (s *session) newEncoder(ctx context.Context, t *table, columns []column, ke
 		e.appendKey = jsonObject(fields, e.keyIndexes, debeziumAppender)
 		e.appendValue = debeziumEnvelope(s.Runner.Name, s.server.database.Name, t.Name, appendRow)
 	case Avro:
-		avroKey := newAvroKey(t.topic, fields, e.keyIndexes)
-		e.avroValue = newAvroValue(t.topic, fields)
+		avroKey := newAvroKey(t, fields, e.keyIndexes)
+		e.avroValue = newAvroValue(t, fields)
 		if err := s.register(ctx, avroKey, e.avroValue); err != nil {
 			return nil, err
 		}

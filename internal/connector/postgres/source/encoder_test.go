@@ -52,7 +52,7 @@ func TestRowsDoNotAllocate(t *testing.T) {
 	for name, appendRow := range map[Encoding]func([]byte, row) []byte{
 		JSON:     jsonObject(columns, all, jsonAppender),
 		Debezium: jsonObject(columns, all, debeziumAppender),
-		Avro:     newAvroValue("t", columns).appendRow,
+		Avro:     newAvroValue(&table{Topic: "t"}, columns).appendRow,
 	} {
 		var values row
 		var buffer []byte

@@ -11,11 +11,12 @@ import (
 func TestEncodings(t *testing.T) {
 	t.Parallel()
 	golden.Check(t, golden.Encodings{
-		positionKey:             golden.JSON[position](),
-		postgres.TableKeyPrefix: golden.JSON[table](),
-		resyncKeyPrefix:         golden.JSON[ResyncOptions](),
-		dismissalKeyPrefix:      []byte(dismissalValue),
-		"harmless warnings":     fmt.Appendf(nil, "%q", []string{causeSkippedCopy, causeOmittedValues, causeDeletedRecords, causeOtherProducer}),
-		"version and phases":    fmt.Append(nil, stateVersion, []phase{phaseCopying, phaseStreaming, phaseResyncing}),
+		positionKey:                  golden.JSON[position](),
+		postgres.TableKeyPrefix:      golden.JSON[table](),
+		resyncKeyPrefix:              golden.JSON[ResyncOptions](),
+		dismissalKeyPrefix:           []byte(dismissalValue),
+		"harmless warnings":          fmt.Appendf(nil, "%q", []string{causeSkippedCopy, causeOmittedValues, causeDeletedRecords, causeOtherProducer}),
+		"version with escaped names": fmt.Append(nil, escapedNamesVersion),
+		"version and phases":         fmt.Append(nil, firstVersion, []phase{phaseCopying, phaseStreaming, phaseResyncing}),
 	})
 }

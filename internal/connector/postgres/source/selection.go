@@ -65,7 +65,7 @@ func (in *inspection) selectTables(ctx context.Context) error {
 		in.planCopy(t)
 		if t.Phase == phaseStreaming && t.Encoding != in.Encoding {
 			in.addProblem("restore --format and --envelope, or, "+in.resyncHint(t.Name),
-				"the topic %s has the encoding %s, not %s", t.topic, t.Encoding, in.Encoding)
+				"the topic %s has the encoding %s, not %s", t.Topic, t.Encoding, in.Encoding)
 		}
 	}
 	return nil
@@ -80,7 +80,7 @@ func (in *inspection) addTable(name TableName) *table {
 	if t == nil {
 		t = &table{Name: name, Phase: phaseCopying}
 	}
-	t.topic = in.topicOf(name)
+	in.chooseNames(t)
 	in.tables = append(in.tables, t)
 	in.tablesByName[name] = t
 	return t

@@ -91,7 +91,10 @@ func (s *session) prepare(ctx context.Context) error {
 	} else {
 		s.blockedAt = 0 // it may be an LSN of another server
 	}
-	s.position.Version = stateVersion
+	s.position.Version = firstVersion
+	if s.stored.position != nil {
+		s.position.Version = s.stored.position.Version
+	}
 	s.position.Database = s.server.database
 	s.position.Timeline = s.server.timeline
 
@@ -200,6 +203,9 @@ func (s *session) commit(ctx context.Context) error {
 			continue
 		}
 		t.hasUnsavedState = false
+		if s.hasEscapedNames(t) {
+			s.position.Version = escapedNamesVersion
+		}
 		if err := s.store(ctx, postgres.TableKeyPrefix+t.Name.String(), t); err != nil {
 			return err
 		}
@@ -247,7 +253,7 @@ func (s *session) report() {
 func (s *session) statusOf(t *table) admin.ConnectorTable {
 	status := admin.ConnectorTable{
 		Table: t.Name.String(),
-		Topic: t.topic,
+		Topic: t.Topic,
 		State: string(t.Phase),
 		Rows:  t.rows,
 	}

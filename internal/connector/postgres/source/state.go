@@ -26,7 +26,12 @@ const (
 	dismissalValue     = "{}"
 )
 
-const stateVersion = 1
+// The versions of the state. A source has the second one only once a table needs it, so that an earlier
+// release can take over again until then.
+const (
+	firstVersion        = 1
+	escapedNamesVersion = 2
+)
 
 // A position says what the topics have: all transactions that commit before LSN (a position in
 // PostgreSQL's WAL), and the first Changes changes of the one that commits at LSN. Changes are
@@ -106,12 +111,15 @@ type table struct {
 	// HasOldKeyForms says that the topic may have keys in another form than the next copy writes.
 	HasOldKeyForms bool `json:"hasOldKeyForms,omitempty"`
 
+	// LossyColumns keep the Avro names that an earlier release has given them. See chooseNames.
+	LossyColumns []string `json:"lossyColumns,omitempty"`
+
+	Topic   string `json:"topic,omitempty"`
 	TopicID string `json:"topicId"`
 	// These have the offsets at the last comparison, of the partitions with which the topic began.
 	VerifiedStarts []int64 `json:"starts"`
 	VerifiedEnds   []int64 `json:"verified"`
 
-	topic           string
 	output          *output  // nil until the topic is opened
 	hasUnsavedState bool     // the stored fields have changed since the last commit
 	rows            int64    // records written in this session
@@ -242,8 +250,8 @@ func (st *state) decode(key string, value []byte) error {
 	if err := json.Unmarshal(value, st.position); err != nil {
 		return err
 	}
-	if st.position.Version != stateVersion {
-		return fmt.Errorf("unsupported format: it has version %d instead of %d", st.position.Version, stateVersion)
+	if v := st.position.Version; v < firstVersion || v > escapedNamesVersion {
+		return fmt.Errorf("unsupported format: it has version %d, and this release reads up to %d", v, escapedNamesVersion)
 	}
 	return nil
 }

@@ -36,7 +36,7 @@ func (s *stream) emptyTopic(ctx context.Context, t *table) error {
 	c := change{op: opTruncate, origin: s.change.origin, since: formatOffsets(topic.ends)}
 	all := func([]byte) bool { return true }
 	for p := range t.output.ends {
-		from := partitionReader{s.kafka, t.topic, int32(p)}
+		from := partitionReader{s.kafka, t.Topic, int32(p)}
 		err := from.visitLiveKeys(ctx, topic.offsets(p), all, func(keys keySet) error {
 			err := s.writer.writeTombstones(ctx, t, from.partition, keys, &c)
 			if err == nil && (s.writer.isFull() || s.writer.isOlderThan(time.Second)) {
@@ -67,7 +67,7 @@ func (s *stream) readVanishedKeys(ctx context.Context, t *table) (readFunc, erro
 		shares := uint64(max(topic.ends[p]-start, 0))/hashesMax + 1
 		for share := uint64(0); share < shares && topic.starts[p] < start; share++ {
 			sweeps = append(sweeps, sweep{
-				partitionReader: partitionReader{s.kafka, t.topic, int32(p)},
+				partitionReader: partitionReader{s.kafka, t.Topic, int32(p)},
 				older:           admin.OffsetRange{Start: topic.starts[p], End: start},
 				share:           share,
 				shares:          shares,

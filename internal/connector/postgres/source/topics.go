@@ -21,7 +21,7 @@ func (s *session) openTopics(ctx context.Context, tables ...*table) error {
 		return err
 	}
 	for _, t := range tables {
-		s.openOutput(t, topics[t.topic])
+		s.openOutput(t, topics[t.Topic])
 	}
 	return nil
 }
@@ -37,7 +37,7 @@ func (s *session) openOutput(t *table, topic *topicInfo) {
 	}
 	if len(topic.ends) > len(t.VerifiedEnds) {
 		s.Runner.Log.Warn("the partitions that were added to the topic stay empty, so that keys do not move",
-			"topic", t.topic, "remedy", "to use more, delete the topic and restart the source with --partitions")
+			"topic", t.Topic, "remedy", "to use more, delete the topic and restart the source with --partitions")
 	}
 	// The records above VerifiedEnds may be from another producer, so the next comparison must read them.
 	t.output = s.writer.open(topic, t.VerifiedEnds)
@@ -68,7 +68,7 @@ func (s *session) compareTopics(ctx context.Context) error {
 	}
 	findings := state.requireConfigs(baseConfigs())
 	for _, t := range tables {
-		topic := topics[t.topic]
+		topic := topics[t.Topic]
 		if !t.output.matches(topic) {
 			return errStateChanged
 		}
@@ -116,7 +116,7 @@ func (s *session) compareRecords(ctx context.Context, t *table, topic *topicInfo
 			s.warn(t, fmt.Sprintf("%s %d of its topic", causeDeletedRecords, p))
 		} else if end > t.output.ends[p] {
 			unverified := admin.OffsetRange{Start: max(verifiedEnd, start), End: end}
-			err := s.kafka.admin.ReadCommittedRecords(ctx, t.topic, int32(p), unverified, func(r admin.Record) bool {
+			err := s.kafka.admin.ReadCommittedRecords(ctx, t.Topic, int32(p), unverified, func(r admin.Record) bool {
 				isOwn := slices.ContainsFunc(r.Headers, isOwnHeader)
 				if !isOwn {
 					s.warn(t, fmt.Sprintf("%s offset %d of partition %d", causeOtherProducer, r.Offset, p))
@@ -137,7 +137,7 @@ func (s *session) compareRecords(ctx context.Context, t *table, topic *topicInfo
 // describeOwnTopic fails if the table's topic was replaced.
 func (s *session) describeOwnTopic(ctx context.Context, t *table) (*topicInfo, error) {
 	topics, err := s.describeOwnTopics(ctx, t)
-	return topics[t.topic], err
+	return topics[t.Topic], err
 }
 
 func (s *session) describeOwnTopics(ctx context.Context, tables ...*table) (map[string]*topicInfo, error) {
@@ -146,8 +146,8 @@ func (s *session) describeOwnTopics(ctx context.Context, tables ...*table) (map[
 		return nil, err
 	}
 	for _, t := range tables {
-		if topic := topics[t.topic]; topic == nil || topic.id != t.TopicID {
-			return nil, fmt.Errorf("the topic %s was deleted", t.topic)
+		if topic := topics[t.Topic]; topic == nil || topic.id != t.TopicID {
+			return nil, fmt.Errorf("the topic %s was deleted", t.Topic)
 		}
 	}
 	return topics, nil

@@ -158,7 +158,7 @@ func (w *writer) writeChange(ctx context.Context, t *table, e *encoder, c *chang
 		return &admin.Error{
 			Message: fmt.Sprintf("the row %s of %s needs %d bytes, and its topic accepts only %d",
 				e.describeKey(nil, r), t.Name, size, t.output.batchBytesMax),
-			Hint: fmt.Sprintf("raise the limit with: moldau topic alter %s -c max.message.bytes=%d", t.topic, 2*size),
+			Hint: fmt.Sprintf("raise the limit with: moldau topic alter %s -c max.message.bytes=%d", t.Topic, 2*size),
 			Err:  errRowTooLarge,
 		}
 	}
