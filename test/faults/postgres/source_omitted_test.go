@@ -63,6 +63,7 @@ func TestSourceWritesLargeValuesOfTheirMoment(t *testing.T) {
 		{sign + next + inSavepoint(edit), "signed:- signed:2"},
 		{sign + "SAVEPOINT s;" + edit + "ROLLBACK TO s;", "signed:1"},
 		{sign + count + next + inSavepoint(sign), "signed:1 seen:1 signed:1"},
+		{sign + count + edit + count + sign + count, "signed:- seen:- seen:2 seen:2 signed:2 seen:2"},
 		{sign + next + edit + next + count, "signed:- signed:2 seen:2"},
 		{sign + next + "DELETE FROM a WHERE id = #; INSERT INTO a VALUES (#, 'signed', '@3');", "signed:-"},
 		{sign + next + "UPDATE a SET id = -id WHERE id = #; INSERT INTO a VALUES (#, 'signed', '@3');", "signed:-"},

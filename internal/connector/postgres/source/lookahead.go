@@ -14,6 +14,8 @@ import (
 const (
 	// lookaheadBytesMax limits the memory of the messages that are received and not handled yet.
 	lookaheadBytesMax = 64 << 20
+	// keptBytesMax limits the rows that are kept for later changes.
+	keptBytesMax = 16 << 20
 	// messageOverheadBytes is roughly what the queue and the indexes need for a message.
 	messageOverheadBytes = 256
 )
@@ -31,6 +33,7 @@ type lookahead struct {
 
 	indexes    map[*target]*changeIndex
 	staleBytes int // of the handled messages that the indexes may cover
+	keptBytes  int // of the kept rows in the indexes
 }
 
 func (l *lookahead) isFull() bool { return l.bytes >= lookaheadBytesMax }
@@ -70,7 +73,8 @@ func (l *lookahead) pop() []byte {
 		l.transactions--
 	}
 	if len(l.messages) == 0 || l.staleBytes >= lookaheadBytesMax {
-		l.indexes, l.staleBytes = nil, 0
+		l.indexes = nil
+		l.staleBytes, l.keptBytes = 0, 0
 	}
 	return message
 }
@@ -129,7 +133,7 @@ func (c laterChanges) replaces(field int) bool {
 func (l *lookahead) laterChanges(to *target, r row) (laterChanges, error) {
 	index := l.indexes[to]
 	if index == nil {
-		index = &changeIndex{to: to, rows: map[string]rowChanges{}}
+		index = &changeIndex{to: to, rows: map[string]rowChanges{}, kept: map[string]keptRow{}}
 		index.setColumns(to.relation.columns)
 		if l.indexes == nil {
 			l.indexes = map[*target]*changeIndex{}
@@ -148,12 +152,53 @@ func (l *lookahead) laterChanges(to *target, r row) (laterChanges, error) {
 	return laterChanges{rowChanges: changes, current: l.handled}, nil
 }
 
+// A keptRow has the values that stay the same through the message with the number last.
+type keptRow struct {
+	values row // the others are nil
+	last   int64
+}
+
+// keepForLater saves the queries for the queued changes of r, for which laterChanges has returned later.
+// Each would see a yet newer version of a busy row, and the source would have to wait for that.
+func (l *lookahead) keepForLater(to *target, r row, later laterChanges) {
+	if later.changed <= later.current || l.keptBytes >= keptBytesMax {
+		return
+	}
+	kept := keptRow{values: make(row, len(r)), last: later.changed}
+	for i, value := range r {
+		if !isOmitted(value) && !later.replaces(i) {
+			kept.values[i] = value
+			l.keptBytes += len(value)
+		}
+	}
+	l.keptBytes += messageOverheadBytes
+	l.indexes[to].kept[keyText(r, to.encoder.keyIndexes)] = kept
+}
+
+// fillFromEarlier fills in the omitted values of the current change that are kept, and reports whether
+// those are all.
+func (l *lookahead) fillFromEarlier(to *target, r row) bool {
+	index := l.indexes[to]
+	if index == nil {
+		return false
+	}
+	if kept := index.kept[keyText(r, to.encoder.keyIndexes)]; kept.values != nil && l.handled <= kept.last {
+		for i, value := range kept.values {
+			if value != nil && isOmitted(r[i]) {
+				r[i] = value
+			}
+		}
+	}
+	return !slices.ContainsFunc(r, isOmitted)
+}
+
 // A changeIndex sums up the queued changes of one relation.
 type changeIndex struct {
 	to        *target
 	last      int64 // the number of the last message that it covers
 	rows      map[string]rowChanges
 	truncated int64
+	kept      map[string]keptRow
 
 	// These are for the columns of the last Relation message. A position is -1 if a column is gone.
 	positions    []int // by field of the target

@@ -40,6 +40,9 @@ func (s *stream) readOmitted(ctx context.Context, to *target) error {
 	if to.from == "" || !slices.ContainsFunc(c.after, isOmitted) {
 		return nil
 	}
+	if s.ahead.fillFromEarlier(to, c.after) {
+		return nil
+	}
 	if err := s.awaitVisible(ctx); err != nil {
 		return err
 	}
@@ -105,6 +108,7 @@ func (s *stream) fillFromTable(ctx context.Context, to *target, indexes []int) (
 			after[i] = stored.values[n]
 		}
 	}
+	s.ahead.keepForLater(to, after, later)
 	return false, nil
 }
 
@@ -189,7 +193,7 @@ func (s *stream) readStoredRow(ctx context.Context, to *target, r row, indexes [
 		name := pgx.Identifier{fields[i].name}.Sanitize()
 		conditions = append(conditions, fmt.Sprintf("%s OPERATOR(%s.=) $%d", name, fields[i].operatorSchema, len(key)))
 	}
-	results := []string{"xmin", "(SELECT string_agg(x::text, ' ') FROM pg_snapshot_xip(pg_current_snapshot()) x)"}
+	results := []string{"xmin", "pg_current_snapshot()"}
 	if to.hidesXmin {
 		results[0] = "0"
 	}
@@ -208,7 +212,9 @@ func (s *stream) readStoredRow(ctx context.Context, to *target, r row, indexes [
 	found := result.Rows[0]
 	xmin, _ := strconv.ParseUint(string(found[0]), 10, 32) // the server has formatted these numbers
 	stored := &storedRow{values: found[2:], xmin: uint32(xmin)}
-	for text := range strings.FieldsSeq(string(found[1])) {
+	snapshot := string(found[1]) // xmin:xmax:running,running
+	running := snapshot[strings.LastIndexByte(snapshot, ':')+1:]
+	for text := range strings.FieldsFuncSeq(running, func(r rune) bool { return r == ',' }) {
 		xid, _ := strconv.ParseInt(text, 10, 64)
 		stored.running = append(stored.running, xid)
 	}
