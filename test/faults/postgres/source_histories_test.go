@@ -67,6 +67,9 @@ func TestSourceFollowsMigrationHistories(t *testing.T) {
 				}
 				return err
 			})
+			// The source cannot know that the converted columns have kept their values.
+			r.awaitStatus(1, "outdated table", "was converted")
+			r.moldau("pg", "dismiss", r.name)
 			r.awaitStatus(0)
 			if changes < 1000 || strings.Contains(source.output.String(), "retrying") {
 				t.Error("want over 1,000 changes, and no retry")

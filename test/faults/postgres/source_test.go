@@ -299,9 +299,9 @@ func TestSourceWritesAvro(t *testing.T) {
 	r.exec("ALTER TABLE a ADD note text; INSERT INTO a (id, note) VALUES (2, 'é')")
 	got := r.moldau("consume", r.topic("a"), "--registry", registry, "--max", "2", "--decode",
 		"-f", `%k %v\n`)
-	const want = `{"id":-1} {"id":-1,"is_ok":true,"f":1.5,"d":-2.25,"n":"1.10",` +
+	const want = `{"id":-1} {"id":-1,"is_0x20_ok":true,"f":1.5,"d":-2.25,"n":"1.10",` +
 		`"b":"YWI=","at":"2026-01-02T03:04:05.600000Z","list":"{1,2}"}
-{"id":2} {"id":2,"is_ok":null,"f":null,"d":null,"n":null,"b":null,"at":null,"list":null,"note":"é"}
+{"id":2} {"id":2,"is_0x20_ok":null,"f":null,"d":null,"n":null,"b":null,"at":null,"list":null,"note":"é"}
 `
 	if got != want {
 		t.Errorf("got:\n%swant:\n%s", got, want)
