@@ -207,26 +207,26 @@ type changeIndex struct {
 	old, new     row    // buffers
 }
 
-func (x *changeIndex) setColumns(columns []column) {
+func (ci *changeIndex) setColumns(columns []column) {
 	names := namesOf(columns)
-	x.all = slices.Repeat([]bool{true}, len(columns))
-	x.positions, x.keyPositions = nil, nil
-	for _, f := range x.to.encoder.fields {
-		x.positions = append(x.positions, slices.Index(names, f.name))
+	ci.all = slices.Repeat([]bool{true}, len(columns))
+	ci.positions, ci.keyPositions = nil, nil
+	for _, f := range ci.to.encoder.fields {
+		ci.positions = append(ci.positions, slices.Index(names, f.name))
 	}
-	for _, i := range x.to.encoder.keyIndexes {
-		x.keyPositions = append(x.keyPositions, x.positions[i])
+	for _, i := range ci.to.encoder.keyIndexes {
+		ci.keyPositions = append(ci.keyPositions, ci.positions[i])
 	}
 }
 
-func (x *changeIndex) add(message []byte) error {
-	oid := x.to.relation.oid
+func (ci *changeIndex) add(message []byte) error {
+	oid := ci.to.relation.oid
 	m := &cursor{rest: message}
 	switch kind := m.messageKind(); kind {
 	case 'R':
 		r, err := m.relation()
 		if r.oid == oid {
-			x.setColumns(r.columns)
+			ci.setColumns(r.columns)
 		}
 		return err
 	case 'T':
@@ -234,54 +234,56 @@ func (x *changeIndex) add(message []byte) error {
 		m.byte() // the options
 		for ; n > 0 && !m.isShort; n-- {
 			if m.uint32() == oid {
-				x.truncated = x.last
+				ci.truncated = ci.last
 			}
 		}
 	case 'U', 'D': // an insert of the key follows its deletion
-		if m.uint32() == oid && !slices.Contains(x.keyPositions, -1) {
-			return x.addChange(kind, m)
+		if m.uint32() == oid && !slices.Contains(ci.keyPositions, -1) {
+			return ci.addChange(kind, m)
 		}
 	}
 	return nil
 }
 
 // addChange reads the rows of a change as stream.readRows does.
-func (x *changeIndex) addChange(kind byte, m *cursor) (err error) {
+func (ci *changeIndex) addChange(kind byte, m *cursor) (err error) {
 	var old row
 	if m.byte() != 'N' {
-		if x.old, err = m.tuple(x.old[:0], x.all, nil /* source of omitted values */); err != nil {
+		if ci.old, err = m.tuple(ci.old[:0], ci.all, nil /* source of omitted values */); err != nil {
 			return err
 		}
-		old = x.old
+		old = ci.old
 		if kind == 'D' {
-			x.remove(old)
+			ci.remove(old)
 			return nil
 		}
 		m.byte() // N
 	}
-	if x.new, err = m.tuple(x.new[:0], x.all, old); err != nil {
+	if ci.new, err = m.tuple(ci.new[:0], ci.all, old); err != nil {
 		return err
 	}
-	key := keyText(x.new, x.keyPositions)
-	if old != nil && keyText(old, x.keyPositions) != key {
-		x.remove(old)
+	key := keyText(ci.new, ci.keyPositions)
+	if old != nil && keyText(old, ci.keyPositions) != key {
+		ci.remove(old)
 		return nil
 	}
-	changes := x.rows[key]
-	changes.changed = x.last
+	changes := ci.rows[key]
+	changes.changed = ci.last
 	if changes.replaced == nil {
-		changes.replaced = make([]int64, len(x.positions))
+		changes.replaced = make([]int64, len(ci.positions))
 	}
-	for field, position := range x.positions {
-		if position >= 0 && !isOmitted(x.new[position]) {
-			changes.replaced[field] = x.last
+	for field, position := range ci.positions {
+		if position >= 0 && !isOmitted(ci.new[position]) {
+			changes.replaced[field] = ci.last
 		}
 	}
-	x.rows[key] = changes
+	ci.rows[key] = changes
 	return nil
 }
 
-func (x *changeIndex) remove(r row) { x.rows[keyText(r, x.keyPositions)] = rowChanges{removed: x.last} }
+func (ci *changeIndex) remove(r row) {
+	ci.rows[keyText(r, ci.keyPositions)] = rowChanges{removed: ci.last}
+}
 
 func keyText(r row, positions []int) string {
 	var text []byte

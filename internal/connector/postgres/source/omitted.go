@@ -201,7 +201,8 @@ func (s *stream) readStoredRow(ctx context.Context, to *target, r row, indexes [
 		// The cast gives the value the type that its column had at the update.
 		results = append(results, pgx.Identifier{fields[i].name}.Sanitize()+"::"+fields[i].typeName)
 	}
-	query := fmt.Sprintf("SELECT %s %s WHERE %s", strings.Join(results, ", "), to.from, strings.Join(conditions, " AND "))
+	query := fmt.Sprintf("SELECT %s %s WHERE %s", strings.Join(results, ", "),
+		to.from, strings.Join(conditions, " AND "))
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	result := s.db.PgConn().ExecParams(ctx, query, key,
