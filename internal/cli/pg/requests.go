@@ -96,7 +96,8 @@ as after a major upgrade. Changes that neither slot has sent are then missing fr
 				}
 				action := fmt.Sprintf("write the rows of %s of %s to their topics again", what, name)
 				if options.SkipsCopy {
-					action = fmt.Sprintf("let %s continue with a new slot, without the changes that it has not read", name)
+					action = fmt.Sprintf("let %s continue with a new slot, without the changes that it has not read",
+						name)
 				}
 				if err := c.AskToProceed(ctx, yes, action, command.ListNames(texts)); err != nil {
 					return err

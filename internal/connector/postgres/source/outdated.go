@@ -25,7 +25,8 @@ const (
 
 func isChangeOfRows(cause string) bool {
 	others := []string{causeSkippedCopy, causeOmittedValues, causeDeletedRecords, causeOtherProducer}
-	return cause != "" && !slices.ContainsFunc(others, func(start string) bool { return strings.HasPrefix(cause, start) })
+	isStartOfCause := func(start string) bool { return strings.HasPrefix(cause, start) }
+	return cause != "" && !slices.ContainsFunc(others, isStartOfCause)
 }
 
 func (t *table) isOutdated() bool {

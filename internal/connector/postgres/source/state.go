@@ -251,7 +251,8 @@ func (st *state) decode(key string, value []byte) error {
 		return err
 	}
 	if v := st.position.Version; v < firstVersion || v > escapedNamesVersion {
-		return fmt.Errorf("unsupported format: it has version %d, and this release reads up to %d", v, escapedNamesVersion)
+		return fmt.Errorf("unsupported format: it has version %d, and this release reads up to %d",
+			v, escapedNamesVersion)
 	}
 	return nil
 }
