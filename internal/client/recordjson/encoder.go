@@ -233,14 +233,21 @@ func (e *Encoder) encodeText(
 			"name the right one with --%s-schema", w.ID, name)
 	}
 	// The result has its schema ID in a prefix. Readers would prefer a header, and misread the prefix.
-	r.Headers = slices.DeleteFunc(slices.Clone(r.Headers), func(h kgo.RecordHeader) bool {
-		return h.Key == "__"+name+"_schema_id"
-	})
+	r.Headers = withoutSchemaID(r.Headers, name)
 	b, err := w.FromJSON(text)
 	if encoding.Format == Bare {
 		b = bytes.TrimPrefix(b, w.Prefix())
 	}
 	return b, err
+}
+
+func withoutSchemaID(headers []kgo.RecordHeader, name string) []kgo.RecordHeader {
+	if !slices.ContainsFunc(headers, namesSchema) {
+		return headers
+	}
+	return slices.DeleteFunc(slices.Clone(headers), func(h kgo.RecordHeader) bool {
+		return h.Key == "__"+name+"_schema_id"
+	})
 }
 
 func (e *Encoder) writer(ctx context.Context, name string, s registry.Selector) (*registry.JSONWriter, error) {

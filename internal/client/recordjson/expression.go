@@ -29,9 +29,7 @@ type Expressions struct {
 func Combine(list ...*Expression) Expressions {
 	needs := new(need)
 	for _, e := range list {
-		for _, m := range e.wanted {
-			needs.member(m.name).add(m.selection)
-		}
+		needs.addMembers(e.wanted)
 	}
 	return Expressions{list: list, wanted: wantedMembers(needs.toSelection())}
 }

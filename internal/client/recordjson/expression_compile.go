@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"math/big"
 	"regexp/syntax"
 	"slices"
@@ -39,32 +40,42 @@ func compileExpression(text string) (*Expression, error) {
 	if len(text) > expressionBytesMax {
 		return nil, fmt.Errorf("it has more than %d bytes", expressionBytesMax)
 	}
-	query, err := gojq.Parse(text)
-	if e, ok := errors.AsType[*gojq.ParseError](err); ok {
-		return nil, fmt.Errorf("at %d: %w%s", e.Offset, err, syntaxHint(text, e.Token))
-	}
+	query, err := parseExpression(text)
 	if err != nil {
-		return nil, err
-	}
-	if err := checkRoot(query); err != nil {
 		return nil, err
 	}
 	needs := new(need)
 	needs.follow(query).takeWhole()
+	if err := checkRoot(needs); err != nil {
+		return nil, err
+	}
 	shortcut := compileDirect(query) // before restrict replaces its operators
 	if err := restrict(query); err != nil {
 		return nil, err
 	}
-	// restrict has inserted calls of these functions. The numbers are the least and the most
-	// arguments of each.
-	code, err := gojq.Compile(query,
-		gojq.WithFunction("_compare", 3, 3, compare),
-		gojq.WithFunction("_fromdate", 0, 0, fromDate),
-		gojq.WithFunction("_operand", 0, 0, operand))
+	code, err := compileWithFunctions(query)
 	if err != nil {
 		return nil, err
 	}
 	return &Expression{code: code, direct: shortcut, wanted: wantedMembers(needs.toSelection())}, nil
+}
+
+func parseExpression(text string) (*gojq.Query, error) {
+	query, err := gojq.Parse(text)
+	if e, ok := errors.AsType[*gojq.ParseError](err); ok {
+		return nil, fmt.Errorf("at %d: %w%s", e.Offset, err, syntaxHint(text, e.Token))
+	}
+	return query, err
+}
+
+// compileWithFunctions provides the functions whose calls have replaced parts of jq, and sha256 for mappings.
+// The numbers are the least and the most arguments of each.
+func compileWithFunctions(query *gojq.Query) (*gojq.Code, error) {
+	return gojq.Compile(query,
+		gojq.WithFunction("_compare", 3, 3, compare),
+		gojq.WithFunction("_fromdate", 0, 0, fromDate),
+		gojq.WithFunction("_operand", 0, 0, operand),
+		gojq.WithFunction("sha256", 0, 0, hashText))
 }
 
 // syntaxHint translates an unexpected token that comes from another language. It may return "".
@@ -85,25 +96,13 @@ func syntaxHint(text, token string) string {
 }
 
 // checkRoot rejects a path that no record has, such as .total for .value.total. It would silently be null.
-func checkRoot(q *gojq.Query) error {
-	if q == nil {
-		return nil
-	}
-	if q.Term == nil {
-		// The right side of a pipe applies to the output of the left, and not to the record.
-		if err := checkRoot(q.Left); err != nil || q.Op == gojq.OpPipe {
-			return err
+func checkRoot(needs *need) error {
+	for _, name := range slices.Sorted(maps.Keys(needs.members)) {
+		if !slices.Contains(inputMembers, name) {
+			return fmt.Errorf("a record has no .%s; for a field of its value, write .value.%[1]s", name)
 		}
-		return checkRoot(q.Right)
 	}
-	if q.Term.Func != nil && q.Term.Func.Name == "select" && len(q.Term.Func.Args) == 1 {
-		return checkRoot(q.Term.Func.Args[0])
-	}
-	// The name is empty for an index in brackets or quotes.
-	if index := q.Term.Index; index != nil && index.Name != "" && !slices.Contains(inputMembers, index.Name) {
-		return fmt.Errorf("a record has no .%s; for a field of its value, write .value.%[1]s", index.Name)
-	}
-	return checkRoot(q.Term.Query)
+	return nil
 }
 
 func unsupported(what fmt.Stringer) error { return fmt.Errorf("a filter cannot contain %s", what) }
@@ -153,8 +152,7 @@ func restrictOperator(q *gojq.Query) error {
 	switch q.Op {
 	case gojq.OpPipe, gojq.OpComma, gojq.OpAnd, gojq.OpOr, gojq.OpAlt:
 	case gojq.OpEq, gojq.OpNe, gojq.OpLt, gojq.OpLe, gojq.OpGt, gojq.OpGe:
-		operator := &gojq.Term{Type: gojq.TermTypeString, Str: &gojq.String{Str: q.Op.String()}}
-		*q = *call("_compare", q.Left, &gojq.Query{Term: operator}, q.Right)
+		replaceComparison(q)
 	case gojq.OpAdd, gojq.OpSub, gojq.OpMul, gojq.OpDiv, gojq.OpMod:
 		q.Left = &gojq.Query{Left: q.Left, Op: gojq.OpPipe, Right: call("_operand")}
 		q.Right = &gojq.Query{Left: q.Right, Op: gojq.OpPipe, Right: call("_operand")}
@@ -164,6 +162,11 @@ func restrictOperator(q *gojq.Query) error {
 		return errors.New("a filter cannot assign; compare with ==")
 	}
 	return nil
+}
+
+func replaceComparison(q *gojq.Query) {
+	operator := &gojq.Term{Type: gojq.TermTypeString, Str: &gojq.String{Str: q.Op.String()}}
+	*q = gojq.Query{FuncDefs: q.FuncDefs, Term: call("_compare", q.Left, &gojq.Query{Term: operator}, q.Right).Term}
 }
 
 func call(name string, args ...*gojq.Query) *gojq.Query {

@@ -1,6 +1,8 @@
 package recordjson
 
 import (
+	"strings"
+
 	"github.com/itchyny/gojq"
 
 	"github.com/moldau/moldau/internal/kit/jsonvalue"
@@ -78,6 +80,12 @@ func (n *need) followTerm(t *gojq.Term) *need {
 		for _, branch := range t.If.Elif {
 			n.compute(branch.Cond, branch.Then)
 		}
+	case t.Type == gojq.TermTypeString:
+		n.compute(t.Str.Queries...)
+	case t.Type == gojq.TermTypeArray && t.Array.Query != nil:
+		n.compute(t.Array.Query)
+	case t.Type == gojq.TermTypeObject:
+		n.followObject(t.Object)
 	case !isConstantTerm(t):
 		n.takeWhole()
 	}
@@ -91,6 +99,77 @@ func (n *need) followTerm(t *gojq.Term) *need {
 	}
 	return result
 }
+
+func (n *need) followObject(o *gojq.Object) {
+	for _, entry := range o.KeyVals {
+		switch {
+		case entry.Key == "" || strings.HasPrefix(entry.Key, "$"):
+			n.takeWhole()
+		case entry.Val == nil: // as in {id}
+			n.member(entry.Key).takeWhole()
+		default:
+			n.compute(entry.Val)
+		}
+	}
+}
+
+// followEdit is like follow for an expression that returns its input with changes, so that what it does not
+// name can be left out and copied later. It notes the changed parts in writes. Any other expression needs and
+// writes everything.
+func (n *need) followEdit(q *gojq.Query, writes *need) {
+	isPlainTerm := q != nil && q.Term != nil && len(q.Term.SuffixList) == 0
+	switch {
+	case q == nil: // a missing else
+	case len(q.FuncDefs)+len(q.Patterns) > 0:
+		n.takeWhole()
+		writes.takeWhole()
+	case q.Op == gojq.OpPipe || q.Op == gojq.OpComma:
+		n.followEdit(q.Left, writes)
+		if !writes.isWhole { // otherwise the input of the right side may be no record
+			n.followEdit(q.Right, writes)
+		}
+	case isAssignment(q.Op):
+		n.compute(q.Left)
+		writes.compute(q.Left)
+		if q.Op != gojq.OpModify { // the right side of |= sees only what the left names
+			n.compute(q.Right)
+		}
+	case !isPlainTerm || !n.followEditTerm(q.Term, writes):
+		n.follow(q)
+		n.takeWhole()
+		writes.takeWhole()
+	}
+}
+
+func (n *need) followEditTerm(t *gojq.Term, writes *need) (isEdit bool) {
+	isCall := func(name string, args int) bool {
+		return t.Type == gojq.TermTypeFunc && t.Func.Name == name && len(t.Func.Args) == args
+	}
+	switch {
+	case t.Type == gojq.TermTypeIdentity, isCall("empty", 0):
+	case t.Type == gojq.TermTypeQuery:
+		n.followEdit(t.Query, writes)
+	case isCall("select", 1):
+		n.compute(t.Func.Args[0])
+	case isCall("del", 1):
+		n.compute(t.Func.Args[0])
+		writes.compute(t.Func.Args[0])
+	case t.Type == gojq.TermTypeIf:
+		n.compute(t.If.Cond)
+		n.followEdit(t.If.Then, writes)
+		n.followEdit(t.If.Else, writes)
+		for _, branch := range t.If.Elif {
+			n.compute(branch.Cond)
+			n.followEdit(branch.Then, writes)
+		}
+	default:
+		return false
+	}
+	return true
+}
+
+// has reports whether any of a member is needed.
+func (n *need) has(name string) bool { return n.isWhole || n.members[name] != nil }
 
 // followIndex applies an index to the part of. An index that is not constant is computed from n.
 func (n *need) followIndex(of *need, index *gojq.Index) *need {
@@ -116,6 +195,12 @@ func (n *need) followCall(f *gojq.Func) *need {
 		n.takeWhole()
 	}
 	return nil
+}
+
+func (n *need) addMembers(wanted []wantedMember) {
+	for _, m := range wanted {
+		n.member(m.name).add(m.selection)
+	}
 }
 
 // add notes the parts of a selection.

@@ -94,21 +94,25 @@ func (e *Extractor) extractTimestamp(ctx context.Context, in input) (time.Time, 
 	if err != nil {
 		return time.Time{}, err
 	}
+	return timestampOf(result, &e.Times)
+}
+
+func timestampOf(result any, times *timetext.Parser) (time.Time, error) {
 	text, err := textOf(result)
 	if err != nil || len(text) == 0 {
 		return time.Time{}, errors.New("the expression for the timestamp has no result")
 	}
-	t, err := e.parseTimestamp(text)
+	t, err := parseTimestamp(text, times)
 	if err != nil {
 		return t, err
 	}
 	return t, checkTimestamp(t, text)
 }
 
-func (e *Extractor) parseTimestamp(text []byte) (time.Time, error) {
+func parseTimestamp(text []byte, times *timetext.Parser) (time.Time, error) {
 	millis, isNumber := parseMillis(text)
 	if !isNumber {
-		t, err := e.Times.Instant(string(text))
+		t, err := times.Instant(string(text))
 		if err != nil {
 			err = fmt.Errorf("invalid timestamp: %w", err)
 		}

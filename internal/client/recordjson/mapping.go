@@ -1,0 +1,231 @@
+package recordjson
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/itchyny/gojq"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/kit/jsonvalue"
+	"github.com/moldau/moldau/internal/kit/timetext"
+)
+
+// Mapping turns a record into any number of others. It is safe for concurrent use.
+//
+// A tombstone must reach every copy of its key, although its value says nothing. A filter that reads the value
+// therefore passes it, and a mapping may change anything but its value.
+type Mapping struct {
+	filter *Expression // may be nil
+	edit   *gojq.Code  // may be nil
+
+	needs, writes                                  *need
+	selection                                      jsonvalue.Selection
+	wanted                                         []wantedMember
+	filterReadsValue, editReadsValue, readsFormats bool
+}
+
+// Mapped is a result of a Mapping.
+type Mapped struct {
+	Topic      string // that of the input, unless it was changed
+	Timestamp  time.Time
+	Headers    []kgo.RecordHeader
+	Key, Value []byte // as JSON; nil if it is unchanged
+}
+
+// resultsMax limits the results for one record, which are held in memory.
+const resultsMax = 10_000
+
+// ErrTombstone is wrapped by the errors that concern only tombstones.
+var ErrTombstone = errors.New("the record is a tombstone")
+
+// MayRoute reports whether a result can have another topic than its input.
+func (m *Mapping) MayRoute() bool { return m.writes.has("topic") }
+
+// Apply appends the results for r, which may be skimmed. It fails if it needs a key or value that has a schema
+// and is not decoded.
+func (m *Mapping) Apply(ctx context.Context, results []Mapped, r *Record) ([]Mapped, error) {
+	if r.Key.Err != nil && m.needs.has("key") {
+		return nil, fmt.Errorf("cannot decode the key: %w", r.Key.Err)
+	}
+	if r.Value.Err != nil && m.needs.has("value") {
+		return nil, fmt.Errorf("cannot decode the value: %w", r.Value.Err)
+	}
+	if err := r.RegistryError(); err != nil && m.readsFormats {
+		return nil, err
+	}
+	in, err := newInput(r, m.wanted)
+	if err != nil {
+		return nil, err
+	}
+	isTombstone := r.Source.Value == nil
+	if m.filter != nil && (!isTombstone || !m.filterReadsValue) {
+		if passes, err := m.filter.find(ctx, in, isTrue); passes == nil {
+			return results, err
+		}
+	}
+	if m.edit == nil || (isTombstone && m.writesOnlyValue()) {
+		return append(results, unchanged(r)), nil
+	}
+	before := len(results)
+	results, err = m.run(ctx, results, r, in)
+	if isTombstone && err == nil && len(results) == before && m.editReadsValue {
+		err = errors.New("the mapping has no result for it")
+	}
+	if isTombstone && err != nil {
+		err = fmt.Errorf("%w: %w", ErrTombstone, err)
+	}
+	return results, err
+}
+
+func (m *Mapping) writesOnlyValue() bool {
+	return !slices.ContainsFunc(writableMembers, func(name string) bool { return name != "value" && m.writes.has(name) })
+}
+
+func unchanged(r *Record) Mapped {
+	return Mapped{Topic: r.Source.Topic, Timestamp: r.Source.Timestamp, Headers: r.Source.Headers}
+}
+
+func (m *Mapping) run(ctx context.Context, results []Mapped, r *Record, in input) ([]Mapped, error) {
+	limit := newTimeLimit(ctx, in.bytes)
+	defer limit.stop()
+	outputs := m.edit.RunWithContext(limit, in.members)
+	for range resultsMax + 1 {
+		output, ok := outputs.Next()
+		if limit.Err() != nil {
+			return nil, context.Cause(limit.Context)
+		}
+		if !ok {
+			return results, nil
+		}
+		if err, failed := output.(error); failed {
+			return nil, fmt.Errorf("the mapping has failed: %w", err)
+		}
+		result, err := m.convert(r, in.members, output)
+		if err != nil {
+			return nil, err
+		}
+		results = append(results, result)
+	}
+	return nil, fmt.Errorf("the mapping has more than %d results for one record", resultsMax)
+}
+
+var errNotARecord = errors.New("the mapping must return a record with its key and value; " +
+	"change the value as in .value |= {id, total}, and remove the key with .key = null")
+
+// convert compares an output with the input, whose members are before.
+func (m *Mapping) convert(r *Record, before map[string]any, output any) (result Mapped, err error) {
+	after, _ := output.(map[string]any)
+	if err := m.checkMembers(before, after); err != nil {
+		return result, err
+	}
+	result = unchanged(r)
+	isChanged := func(name string) bool { return m.writes.has(name) && !isSame(before[name], after[name]) }
+	if topic, isSet := after["topic"]; isSet && isChanged("topic") {
+		name, isString := topic.(string)
+		if !isString {
+			return result, fmt.Errorf("the topic is %s instead of a string", gojq.Preview(topic))
+		}
+		result.Topic = name
+	}
+	if isChanged("timestamp") && after["timestamp"] != nil {
+		if result.Timestamp, err = timestampOf(after["timestamp"], new(timetext.Parser)); err != nil {
+			return result, err
+		}
+	}
+	if isChanged("headers") {
+		if result.Headers, err = editHeaders(r.Source.Headers, before["headers"], after["headers"]); err != nil {
+			return result, err
+		}
+	}
+	if isChanged("key") {
+		if r.Source.Value == nil && after["key"] == nil {
+			return result, errors.New("the mapping has removed its key")
+		}
+		if result.Key, err = r.Key.edit(m.selection["key"], after["key"]); err != nil {
+			return result, err
+		}
+	}
+	if isChanged("value") && r.Source.Value != nil {
+		result.Value, err = r.Value.edit(m.selection["value"], after["value"])
+	}
+	return result, err
+}
+
+// checkMembers notices a mapping that returns only the value, or forgets the key.
+func (m *Mapping) checkMembers(before, after map[string]any) error {
+	if after == nil {
+		return errNotARecord
+	}
+	for _, name := range [...]string{"key", "value"} {
+		if _, isKept := after[name]; !isKept && before[name] != nil {
+			return errNotARecord
+		}
+	}
+	if !m.writes.isWhole {
+		return nil
+	}
+	for name := range after {
+		if !slices.Contains(inputMembers, name) {
+			return errNotARecord
+		}
+	}
+	return nil
+}
+
+// isSame reports whether b is known to be a. gojq copies an object or array to change it.
+func isSame(a, b any) bool {
+	switch a.(type) {
+	case map[string]any, []any:
+		x, y := reflect.ValueOf(a), reflect.ValueOf(b)
+		return x.Kind() == y.Kind() && x.UnsafePointer() == y.UnsafePointer() && x.Len() == y.Len()
+	}
+	return a == b
+}
+
+// edit returns the JSON of value, which was made from the selected parts of f, or nil if that equals f.
+func (f *Field) edit(selection jsonvalue.Selection, value any) ([]byte, error) {
+	original := f.JSON
+	if f.mayBeJSON && (selection != nil || f.complete().JSON != nil) { // a part of mere text cannot be changed
+		original = f.Bytes
+	}
+	if original == nil {
+		return gojq.Marshal(value)
+	}
+	return jsonvalue.Edit(original, selection, value, gojq.Marshal)
+}
+
+// editHeaders keeps the order, the repetitions and the bytes of the headers whose values are the same.
+func editHeaders(headers []kgo.RecordHeader, before, after any) (edited []kgo.RecordHeader, err error) {
+	old, _ := before.(map[string]any)
+	values, isObject := after.(map[string]any)
+	if !isObject && after != nil {
+		return nil, fmt.Errorf("the headers are %s instead of an object", gojq.Preview(after))
+	}
+	isKept := func(name string) bool {
+		value, isPresent := values[name]
+		previous, wasPresent := old[name]
+		return isPresent && wasPresent && isSame(previous, value)
+	}
+	for _, h := range headers {
+		if isKept(h.Key) {
+			edited = append(edited, h)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		if isKept(name) {
+			continue
+		}
+		value, err := textOf(values[name])
+		if err != nil {
+			return nil, err
+		}
+		edited = append(edited, kgo.RecordHeader{Key: name, Value: value})
+	}
+	return edited, nil
+}

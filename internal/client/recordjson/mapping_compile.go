@@ -1,0 +1,131 @@
+package recordjson
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+
+	"github.com/itchyny/gojq"
+)
+
+// writableMembers are the members of a record that a mapping can change.
+var writableMembers = []string{"topic", "timestamp", "headers", "key", "value"}
+
+// NewMapping compiles three expressions, each of which may be empty. filter is as for [NewFilter]. route
+// yields the topic of a record that passes, and edit then returns it with changes, several times or not at
+// all. These two may use all of jq, so a broker must not run them, and their errors are errors.
+func NewMapping(filter, route, edit string) (*Mapping, error) {
+	m := &Mapping{needs: new(need), writes: new(need)}
+	query, err := parseEdit(route, edit)
+	if err != nil {
+		return nil, err
+	}
+	if query != nil {
+		if err := m.compileEdit(query); err != nil {
+			return nil, fmt.Errorf("invalid mapping: %w", err)
+		}
+	}
+	m.editReadsValue = m.needs.has("value")
+	if filter != "" {
+		if m.filter, err = NewExpression(filter); err != nil {
+			return nil, fmt.Errorf("invalid filter: %w", err)
+		}
+		m.needs.addMembers(m.filter.wanted)
+		m.filterReadsValue = slices.ContainsFunc(m.filter.wanted, func(w wantedMember) bool {
+			return w.name == "value" || w.name == "valueFormat" || w.name == "valueSchema"
+		})
+	}
+	m.readsFormats = slices.ContainsFunc([]string{"keyFormat", "keySchema", "valueFormat", "valueSchema"}, m.needs.has)
+	m.selection = m.needs.toSelection()
+	m.wanted = wantedMembers(m.selection)
+	return m, nil
+}
+
+// parseEdit returns ".topic = route | edit", or nil if both are empty.
+func parseEdit(route, edit string) (*gojq.Query, error) {
+	if route == "" && edit == "" {
+		return nil, nil
+	}
+	query, err := parseExpression(cmp.Or(edit, "."))
+	if err != nil {
+		return nil, fmt.Errorf("invalid mapping: %w", err)
+	}
+	if route == "" {
+		return query, nil
+	}
+	name, err := parseExpression(route)
+	if err != nil {
+		return nil, fmt.Errorf("invalid destination: %w", err)
+	}
+	topic := &gojq.Query{Term: &gojq.Term{Type: gojq.TermTypeIndex, Index: &gojq.Index{Name: "topic"}}}
+	assignment := &gojq.Query{Left: topic, Op: gojq.OpAssign, Right: name}
+	return &gojq.Query{Left: assignment, Op: gojq.OpPipe, Right: query}, nil
+}
+
+func (m *Mapping) compileEdit(query *gojq.Query) error {
+	m.needs.followEdit(query, m.writes)
+	if err := checkRoot(m.needs); err != nil {
+		return err
+	}
+	for name := range m.writes.members {
+		if !slices.Contains(writableMembers, name) {
+			return fmt.Errorf(".%s cannot be changed", name)
+		}
+	}
+	visitQueries(reflect.ValueOf(query), alignWithFilters)
+	code, err := compileWithFunctions(query)
+	m.edit = code
+	return err
+}
+
+// alignWithFilters gives comparisons and fromdate the meaning that they have in a filter.
+func alignWithFilters(q *gojq.Query) {
+	if isComparison(q.Op) {
+		replaceComparison(q)
+	}
+	if q.Term != nil && q.Term.Func != nil && q.Term.Func.Name == "fromdate" && len(q.Term.Func.Args) == 0 {
+		q.Term.Func.Name = "_fromdate"
+	}
+}
+
+func isComparison(op gojq.Operator) bool { return gojq.OpEq <= op && op <= gojq.OpLe }
+
+// visitQueries visits the queries in a part of a syntax tree, the inner ones first. gojq has no such function.
+func visitQueries(node reflect.Value, visit func(*gojq.Query)) {
+	switch node.Kind() {
+	case reflect.Pointer:
+		if node.IsNil() {
+			return
+		}
+		visitQueries(node.Elem(), visit)
+		if q, ok := reflect.TypeAssert[*gojq.Query](node); ok {
+			visit(q)
+		}
+	case reflect.Struct:
+		for _, field := range node.Fields() {
+			visitQueries(field, visit)
+		}
+	case reflect.Slice:
+		for i := range node.Len() {
+			visitQueries(node.Index(i), visit)
+		}
+	default:
+	}
+}
+
+// hashText is the function sha256. It leaves null alone, which would otherwise get one common pseudonym.
+func hashText(v any, _ []any) any {
+	switch v.(type) {
+	case nil:
+		return nil
+	case map[string]any, []any:
+		return errors.New("sha256 needs a string or a number")
+	}
+	text, _ := textOf(v) // a scalar has one
+	sum := sha256.Sum256(text)
+	return hex.EncodeToString(sum[:])
+}
