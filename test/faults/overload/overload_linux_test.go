@@ -129,10 +129,10 @@ func TestAnotherProgramWrites(t *testing.T) {
 		configs  []string
 		patience time.Duration // a sync takes about five seconds
 	}{
-		"one node":              {nodes: 1, patience: 40 * time.Second},
-		"three nodes":           {nodes: 3, patience: 40 * time.Second},
-		"one node, unsynced":    {nodes: 1, configs: unsynced, patience: 15 * time.Second},
-		"three nodes, unsynced": {nodes: 3, configs: unsynced, patience: 15 * time.Second},
+		"one node":             {nodes: 1, patience: 40 * time.Second},
+		"three nodes":          {nodes: 3, patience: 40 * time.Second},
+		"one unsynced node":    {nodes: 1, configs: unsynced, patience: 15 * time.Second},
+		"three unsynced nodes": {nodes: 3, configs: unsynced, patience: 15 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			nodes := startCluster(t, c.nodes, asItIs, c.configs...)
