@@ -459,6 +459,21 @@ groups:
         annotations:
           summary: "The Iceberg table of {{ $labels.topic }} is {{ $value | humanizeDuration }} behind"
           runbook: docs/operate/runbook.md#moldauiceberglag
+      - alert: MoldauPipeStopped
+        expr: |
+          max by (connector) (max_over_time(moldau_pipe_active[7d]))
+          unless min by (connector) (moldau_pipe_running) == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The pipe {{ $labels.connector }} is not working"
+          runbook: docs/operate/runbook.md#moldaupipestopped
+      - alert: MoldauPipeRejects
+        expr: sum by (connector, topic) (increase(moldau_pipe_rejects_total[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The pipe {{ $labels.connector }} has rejected records of {{ $labels.topic }}"
+          runbook: docs/operate/runbook.md#moldaupiperejects
       - alert: MoldauPanic
         expr: increase(moldau_panics_total{job=~"moldau.*"}[1h]) > 0
         labels: {severity: warning}

@@ -17,6 +17,7 @@ import (
 	"github.com/moldau/moldau/internal/cli/group"
 	"github.com/moldau/moldau/internal/cli/mirror"
 	"github.com/moldau/moldau/internal/cli/pg"
+	"github.com/moldau/moldau/internal/cli/pipe"
 	"github.com/moldau/moldau/internal/cli/queue"
 	"github.com/moldau/moldau/internal/cli/records"
 	"github.com/moldau/moldau/internal/cli/schema"
@@ -55,6 +56,7 @@ func newRoot(c *command.CLI) *cobra.Command {
 		mirror.New(c),
 		cluster.NewClients(c),
 		group.NewStreams(c),
+		pipe.New(c),
 		pg.New(c),
 		connector.NewIceberg(c),
 		records.NewProduce(c),

@@ -154,6 +154,12 @@ func (m *member) startTerm(ctx context.Context) (term context.Context, err error
 	return term, nil
 }
 
+func (m *member) isAssigned() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.mu.isAssigned
+}
+
 // leave lets a standby take over at once.
 func (m *member) leave() {
 	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)

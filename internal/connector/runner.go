@@ -52,6 +52,22 @@ func (r *Runner) ID() string { return r.System.ID(r.Kind, r.Name) }
 // The context of work ends when another copy takes over. Run returns a permanent error, or nil once
 // ctx has ended or work has returned nil.
 func (r *Runner) Run(ctx context.Context, work func(context.Context) error) error {
+	return r.asMember(ctx, func(m *member) error {
+		for {
+			term, err := m.awaitTerm(ctx, r.Log)
+			if term == nil {
+				return err
+			}
+			if isOver, err := r.serveTerm(ctx, term, m.client, work); isOver {
+				return err
+			}
+			r.Log.Warn("no longer the active copy", "cause", context.Cause(term))
+		}
+	})
+}
+
+// asMember calls run while this copy serves its metrics and is a member of the connector's group.
+func (r *Runner) asMember(ctx context.Context, run func(*member) error) error {
 	if r.MetricsAddress != "" {
 		stop, err := r.serveMetrics()
 		if err != nil {
@@ -68,16 +84,7 @@ func (r *Runner) Run(ctx context.Context, work func(context.Context) error) erro
 		return err
 	}
 	defer m.leave()
-	for {
-		term, err := m.awaitTerm(ctx, r.Log)
-		if term == nil {
-			return err
-		}
-		if isOver, err := r.serveTerm(ctx, term, m.client, work); isOver {
-			return err
-		}
-		r.Log.Warn("no longer the active copy", "cause", context.Cause(term))
-	}
+	return run(m)
 }
 
 // serveTerm works and reports until the term ends. isOver says whether the connector ends with it.
@@ -85,16 +92,7 @@ func (r *Runner) serveTerm(
 	ctx, term context.Context, client *kgo.Client, work func(context.Context) error,
 ) (isOver bool, err error) {
 	r.Log.Info("this copy is active", "location", r.Location)
-	host, _ := os.Hostname() // only for display
-	r.Report(func(s *admin.ConnectorStatus) {
-		*s = admin.ConnectorStatus{
-			Kind:     r.Kind,
-			Name:     r.Name,
-			State:    admin.ConnectorStarting,
-			Host:     host,
-			Database: r.Location,
-		}
-	})
+	r.resetStatus()
 	r.isActive.Store(true)
 	defer r.isActive.Store(false)
 
@@ -116,6 +114,19 @@ func (r *Runner) serveTerm(
 	}
 	r.publish(context.WithoutCancel(ctx), client)
 	return true, err
+}
+
+func (r *Runner) resetStatus() {
+	host, _ := os.Hostname() // only for display
+	r.Report(func(s *admin.ConnectorStatus) {
+		*s = admin.ConnectorStatus{
+			Kind:     r.Kind,
+			Name:     r.Name,
+			State:    admin.ConnectorStarting,
+			Host:     host,
+			Database: r.Location,
+		}
+	})
 }
 
 // retry calls try until it returns nil or a permanent error. It returns nil when ctx ends.

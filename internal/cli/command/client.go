@@ -81,6 +81,19 @@ func (c *CLI) Target() (t Target, err error) {
 	return t, err
 }
 
+// WithContext returns a CLI for the cluster of a stored context. No connection flag or variable of c applies to
+// it, so that the credentials of one cluster do not go to the other.
+func (c *CLI) WithContext(name string) *CLI {
+	other := New(c.Version, nil /* env */, c.Stdin, c.Stdout, c.Stderr)
+	other.Env = slices.DeleteFunc(slices.Clone(c.Env), func(variable string) bool {
+		return strings.HasPrefix(variable, "MOLDAU_") && !strings.HasPrefix(variable, "MOLDAU_CONFIG_DIR=")
+	})
+	other.Timeout = c.Timeout
+	other.root = c.root
+	other.context = name
+	return other
+}
+
 // chooseContext returns the context from the first of these sources that is set: --context,
 // MOLDAU_BOOTSTRAP, MOLDAU_CONTEXT, the current context. Only --context applies together with
 // --bootstrap-server or --command-config, so that stored credentials never go to another cluster

@@ -6,6 +6,7 @@ import (
 	"context"
 	"log/slog"
 	"regexp"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -22,7 +23,11 @@ var NamePattern = regexp.MustCompile(`^[a-z][a-z0-9_]{0,39}$`)
 func NewRunner(
 	c *command.CLI, system admin.ConnectorSystem, kind admin.ConnectorKind, name string,
 ) (*connector.Runner, error) {
-	if !NamePattern.MatchString(name) {
+	checked := name
+	if system == admin.Pipes { // its name is only part of those of groups
+		checked = strings.ReplaceAll(name, "-", "_")
+	}
+	if !NamePattern.MatchString(checked) {
 		return nil, command.Usagef("invalid name %q; use a lowercase letter and up to 39 more, digits or _", name)
 	}
 	// target resolves the addresses and credentials of the brokers, and fails if they are invalid.

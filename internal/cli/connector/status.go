@@ -46,7 +46,7 @@ With a NAME, it fails unless that connector and all its tables are working.` + o
 				return err
 			}
 			for _, s := range connectors {
-				if !s.IsWorking() {
+				if !s.IsWorking() && s.State != admin.ConnectorFinished {
 					return fmt.Errorf("the %s %s is not working", s.Kind, s.Name)
 				}
 				if n := s.OutdatedTables(); n > 0 {
@@ -116,8 +116,12 @@ func writeConnector(w io.Writer, s admin.ConnectorStatus, now time.Time) {
 		rows = append(rows,
 			[]string{t.Table, t.Topic, t.State, count, command.FormatOptional(t.Lag), command.OrDash(note)})
 	}
+	headings := []string{"TABLE", "TOPIC", "STATE", "ROWS", "LAG", "NOTE"}
+	if s.Kind == admin.ConnectorPipe {
+		headings = []string{"TO", "FROM", "DELIVERY", "WRITTEN", "LAG", "NOTE"}
+	}
 	if len(rows) > 0 {
-		command.WriteTable(w, []string{"TABLE", "TOPIC", "STATE", "ROWS", "LAG", "NOTE"}, rows)
+		command.WriteTable(w, headings, rows)
 	}
 }
 

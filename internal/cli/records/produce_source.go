@@ -98,7 +98,7 @@ func (s *recordSource) check(r *kgo.Record, now time.Time) error {
 				"moldau topic alter %s --partitions %d", s.partitions-1, s.topic, r.Partition+1),
 		}
 	}
-	size, limit := recordSize(r), int(s.batchBytesMax.Load())
+	size, limit := admin.RecordSize(r), int(s.batchBytesMax.Load())
 	switch {
 	case size <= limit:
 		return s.rules.Check(r, now)
@@ -133,15 +133,4 @@ func (s *recordSource) checkKeyPartition(l *line, r *kgo.Record) {
 			"in partition %d; to partition by key, use -p -1\n", l.location(), r.Partition, byKey)
 		s.warnings = nil
 	}
-}
-
-// recordSize estimates the size in bytes of a batch that contains only r.
-func recordSize(r *kgo.Record) int {
-	const batchHeader = 61  // of a v2 batch
-	const recordFields = 10 // roughly: the attributes, and the varints for lengths and deltas
-	size := batchHeader + recordFields + len(r.Key) + len(r.Value)
-	for _, h := range r.Headers {
-		size += len(h.Key) + len(h.Value) + 2 // and a byte for each length
-	}
-	return size
 }

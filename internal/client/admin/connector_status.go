@@ -22,6 +22,7 @@ type ConnectorSystem string
 const (
 	Postgres ConnectorSystem = connectorname.Postgres
 	Iceberg  ConnectorSystem = connectorname.Iceberg
+	Pipes    ConnectorSystem = connectorname.Pipe // from topics to topics
 )
 
 // StatusTopic returns the compacted topic with one partition to which the active process of each
@@ -41,6 +42,7 @@ type ConnectorKind string
 const (
 	ConnectorSource ConnectorKind = connectorname.Source
 	ConnectorSink   ConnectorKind = connectorname.Sink
+	ConnectorPipe   ConnectorKind = connectorname.Pipe
 )
 
 // ConnectorState says what a connector is doing.
@@ -55,6 +57,7 @@ const (
 	ConnectorRetrying ConnectorState = "retrying" // after an error that may pass
 	ConnectorStopped  ConnectorState = "stopped"  // by an error that needs an operator
 	ConnectorDown     ConnectorState = "down"     // shut down, or silent
+	ConnectorFinished ConnectorState = "finished" // a pipe has reached the end of its range
 )
 
 // ConnectorStatus is the last report of a connector.
@@ -157,7 +160,8 @@ func (cl *Client) ListConnectors(
 	})
 	for i := range connectors {
 		s := &connectors[i]
-		if s.State != ConnectorStopped && now.Sub(s.Time) > connectorSilenceMax {
+		hasEnded := s.State == ConnectorStopped || s.State == ConnectorFinished
+		if !hasEnded && now.Sub(s.Time) > connectorSilenceMax {
 			s.State = ConnectorDown
 		}
 		s.Copies = copies[i]

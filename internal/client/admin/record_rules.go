@@ -73,3 +73,14 @@ func timestampError(r *kgo.Record, direction, key string, millis int64) error {
 		Hint: "correct the timestamp or its zone, or raise the topic's " + key,
 	}
 }
+
+// RecordSize estimates the size in bytes of a batch that contains only r.
+func RecordSize(r *kgo.Record) int {
+	const batchHeader = 61  // of a v2 batch
+	const recordFields = 10 // roughly: the attributes, and the varints for lengths and deltas
+	size := batchHeader + recordFields + len(r.Key) + len(r.Value)
+	for _, h := range r.Headers {
+		size += len(h.Key) + len(h.Value) + 2 // and a byte for each length
+	}
+	return size
+}

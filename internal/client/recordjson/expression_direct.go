@@ -55,18 +55,29 @@ func compileDirectTerm(t *gojq.Term) direct {
 	return nil
 }
 
-func compilePath(t *gojq.Term) direct {
+// namesOf returns the names of a path such as .value.id, or nil if t, which may be nil, is anything else.
+func namesOf(t *gojq.Term) (names []string) {
+	if t == nil || t.Type != gojq.TermTypeIndex {
+		return nil
+	}
 	indexes := []*gojq.Index{t.Index}
 	for _, suffix := range t.SuffixList {
 		indexes = append(indexes, suffix.Index)
 	}
-	var names []string
 	for _, index := range indexes {
 		name, isName := constantName(index)
 		if !isName {
 			return nil
 		}
 		names = append(names, name)
+	}
+	return names
+}
+
+func compilePath(t *gojq.Term) direct {
+	names := namesOf(t)
+	if names == nil {
+		return nil
 	}
 	return func(value any) any {
 		for _, name := range names {

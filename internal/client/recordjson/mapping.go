@@ -23,6 +23,7 @@ import (
 type Mapping struct {
 	filter *Expression // may be nil
 	edit   *gojq.Code  // may be nil
+	masks  []mask      // do the same as edit; may be nil
 
 	needs, writes                                  *need
 	selection                                      jsonvalue.Selection
@@ -92,6 +93,15 @@ func unchanged(r *Record) Mapped {
 }
 
 func (m *Mapping) run(ctx context.Context, results []Mapped, r *Record, in input) ([]Mapped, error) {
+	if m.masks != nil {
+		if output := applyMasks(m.masks, in.members); output != nil {
+			result, err := m.convert(r, in.members, output)
+			if err != nil {
+				return nil, err
+			}
+			return append(results, result), nil
+		}
+	}
 	limit := newTimeLimit(ctx, in.bytes)
 	defer limit.stop()
 	outputs := m.edit.RunWithContext(limit, in.members)

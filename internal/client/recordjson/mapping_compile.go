@@ -76,6 +76,7 @@ func (m *Mapping) compileEdit(query *gojq.Query) error {
 			return fmt.Errorf(".%s cannot be changed", name)
 		}
 	}
+	m.masks = compileMasks(query)
 	visitQueries(reflect.ValueOf(query), alignWithFilters)
 	code, err := compileWithFunctions(query)
 	m.edit = code

@@ -123,10 +123,13 @@ func randomEdit(r *rand.Rand, depth int) string {
 // A mapping parses a part of a value and copies the rest. The reference parses and writes all of it.
 func TestEditsOfSkimmedRecordsEqualThoseOfAFullDecode(t *testing.T) {
 	r := rand.New(rand.NewPCG(4, 4))
-	changed := 0
+	changed, masked := 0, 0
 	for range 600 {
 		text := randomEdit(r, 2)
 		m := must(NewMapping("", "", text))
+		if m.masks != nil {
+			masked++
+		}
 		for range 10 {
 			source := &kgo.Record{Value: jsongen.Text(r)}
 			in := new(Decoder).Skim(t.Context(), source)
@@ -150,8 +153,8 @@ func TestEditsOfSkimmedRecordsEqualThoseOfAFullDecode(t *testing.T) {
 			}
 		}
 	}
-	if changed < 500 {
-		t.Errorf("only %d results are changed", changed)
+	if changed < 500 || masked < 30 {
+		t.Errorf("only %d results are changed, and %d mappings are masks", changed, masked)
 	}
 }
 

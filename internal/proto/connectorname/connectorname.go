@@ -8,6 +8,7 @@ import "strings"
 const (
 	Postgres = "pg"
 	Iceberg  = "iceberg"
+	Pipe     = "pipe" // also stands for the direction, because a pipe both reads and writes topics
 )
 
 // The directions in which a connector works.
@@ -26,12 +27,15 @@ func StatusTopic(system string) string { return "_moldau_" + system + "_status" 
 
 // IsStatusTopic reports whether topic is the StatusTopic of any system.
 func IsStatusTopic(topic string) bool {
-	return topic == StatusTopic(Postgres) || topic == StatusTopic(Iceberg)
+	return topic == StatusTopic(Postgres) || topic == StatusTopic(Iceberg) || topic == StatusTopic(Pipe)
 }
 
 // ID returns a name that is unique in the cluster, such as moldau-pg-sink-reports. A sink shows its lag
 // in the group of that name.
 func ID(system, direction, name string) string {
+	if system == Pipe {
+		return "moldau-pipe-" + name
+	}
 	return "moldau-" + system + "-" + direction + "-" + name
 }
 
@@ -51,7 +55,8 @@ func ParsePositionTopic(topic string) (source string, ok bool) {
 // ParseGroup returns the name of the connector that uses a group, and false for any other group.
 func ParseGroup(group string) (name string, ok bool) {
 	id := strings.TrimSuffix(group, copiesSuffix)
-	for _, prefix := range []string{ID(Postgres, Source, ""), ID(Postgres, Sink, ""), ID(Iceberg, Sink, "")} {
+	prefixes := []string{ID(Postgres, Source, ""), ID(Postgres, Sink, ""), ID(Iceberg, Sink, ""), ID(Pipe, Pipe, "")}
+	for _, prefix := range prefixes {
 		if name, ok := strings.CutPrefix(id, prefix); ok {
 			return name, true
 		}

@@ -16,12 +16,12 @@ type connectorRow struct {
 	System admin.ConnectorSystem `json:"system"`
 }
 
-// listConnectors returns the status of the PostgreSQL connectors and the Iceberg sinks. If the reports
-// of only one system can be read, it returns those.
+// listConnectors returns the status of the PostgreSQL connectors, the Iceberg sinks and the pipes. If the
+// reports of only some systems can be read, it returns those.
 func listConnectors(s *session, r *http.Request) (any, error) {
 	rows := []connectorRow{}
 	var failure error
-	for _, system := range []admin.ConnectorSystem{admin.Postgres, admin.Iceberg} {
+	for _, system := range []admin.ConnectorSystem{admin.Postgres, admin.Iceberg, admin.Pipes} {
 		connectors, err := s.admin.ListConnectors(r.Context(), system, time.Now())
 		failure = cmp.Or(failure, err)
 		for _, status := range connectors {

@@ -1,4 +1,4 @@
-// The PostgreSQL connectors and the Iceberg sinks, from the reports that they write to a topic.
+// The PostgreSQL connectors, the Iceberg sinks and the pipes, from the reports that they write to a topic.
 import { get } from './api.js';
 import { bytes, h, number, time, topicLink } from './dom.js';
 import { badge, notice, numeric, slot, table } from './widgets.js';
@@ -18,7 +18,7 @@ export function connectorsPage(page) {
   );
   const connectors = table({
     filter: 'Filter connectors',
-    none: ['No connectors', 'Start one with moldau pg source, moldau pg sink or moldau iceberg sink.'],
+    none: ['No connectors', 'Start one with moldau pg source, moldau pg sink, moldau iceberg sink or moldau pipe.'],
     columns: [
       { name: 'Connector', value: (c) => c.name },
       { name: 'Kind', value: (c) => c.kind },
@@ -35,7 +35,7 @@ export function connectorsPage(page) {
     none: ['No tables'],
     columns: [
       { name: 'Connector', value: (t) => t.connector },
-      { name: 'Table', value: (t) => t.table },
+      { name: 'Table or destination', value: (t) => t.table },
       { name: 'Topic', value: (t) => t.topic, cell: (t) => topicLink(t.topic) },
       { name: 'State', value: (t) => t.state, cell: (t) => badge(t.state, t.error || t.state === 'outdated' ? 'bad' : '') },
       { ...numeric('Rows', (t) => t.rows), cell: rows },
@@ -48,7 +48,7 @@ export function connectorsPage(page) {
   page.pollList(() => get('connectors'), update);
 
   function update(listed) {
-    const all = listed.map((c) => ({ ...c, kind: `${systems[c.system]} ${c.kind}` }));
+    const all = listed.map((c) => ({ ...c, kind: c.system in systems ? `${systems[c.system]} ${c.kind}` : c.kind }));
     const subjectOf = (c) => `${c.name} (${c.kind})`; // a source and its sink often have the same name
     const allTables = all.flatMap((c) => (c.tables ?? []).map((t) => ({ ...t, connector: subjectOf(c) })));
     const reports = [

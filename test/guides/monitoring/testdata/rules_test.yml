@@ -38,6 +38,24 @@ tests:
         exp_samples:
           - {labels: '{connector="exited"}', value: 1}
           - {labels: '{connector="behind"}', value: 1}
+  - name: a pipe has exited, one has a copy that fails, one rejects records, and one works
+    interval: 1m
+    input_series:
+      - {series: 'moldau_pipe_active{connector="exited"}', values: 1x2}
+      - {series: 'moldau_pipe_active{connector="fails"}', values: 1x20}
+      - {series: 'moldau_pipe_running{connector="fails", instance="a"}', values: 1x20}
+      - {series: 'moldau_pipe_running{connector="fails", instance="b"}', values: 0x20}
+      - {series: 'moldau_pipe_rejects_total{connector="rejects"}', values: 0+1x20}
+      - {series: 'moldau_pipe_active{connector="fine"}', values: 1x20}
+      - {series: 'moldau_pipe_running{connector="fine"}', values: 1x20}
+      - {series: 'moldau_pipe_rejects_total{connector="fine"}', values: 0x20}
+    promql_expr_test:
+      - expr: count by (connector) (ALERTS{alertname=~"MoldauPipe.*", alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{connector="exited"}', value: 1}
+          - {labels: '{connector="fails"}', value: 1}
+          - {labels: '{connector="rejects"}', value: 1}
   - name: one heap stays near its limit, one has a burst, and one has no limit
     interval: 1m
     input_series:

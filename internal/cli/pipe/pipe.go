@@ -1,0 +1,186 @@
+// Package pipe has the command `moldau pipe`.
+package pipe
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/cli/command"
+	"github.com/moldau/moldau/internal/cli/connector"
+	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/recordjson"
+	"github.com/moldau/moldau/internal/connector/pipe"
+	"github.com/moldau/moldau/internal/kit/humanize"
+	"github.com/moldau/moldau/internal/proto/ident"
+)
+
+type flags struct {
+	options                pipe.Options
+	to, toContext          string
+	filter, edit           string
+	from, until            string
+	keyFormat, valueFormat string
+	metricsAddress         string
+	dryRun                 bool
+}
+
+// New returns the command `moldau pipe`.
+func New(c *command.CLI) *cobra.Command {
+	var f flags
+	cmd := &cobra.Command{
+		Use:   "pipe NAME",
+		Short: "Filter, change and route records from topics to topics",
+		Long: `Copy the records of topics to other topics until interrupted, or up to --until. In one
+cluster, each record has its effect exactly once for readers with read_committed. With
+--to-context, a failure may repeat records. Processes with the same NAME share the work,
+and continue where the pipe has stopped.
+
+--filter is an expression as for 'moldau consume'. --map is jq that returns the record
+with changes to .value, .key, .headers, .timestamp or .topic, several times or not at all.
+--to is a topic, or an expression for one. What is not changed keeps its bytes. Data is
+written with the destination's schema if it has one, and otherwise with its own.
+
+A tombstone passes a filter on the value, and stays a tombstone. A record that fails stops
+the pipe, or goes unchanged to --rejects. --from and --until are positions as for
+'moldau consume --group'.`,
+		Example: `  moldau pipe mask --topics orders --to orders-masked --map 'del(.value.email)' --dry-run
+  moldau pipe route --topics access --to '"access-\(.value.status)"' --rejects access-bad
+  moldau pipe replay --topics orders --to-context staging --from @-2h --until @-1h
+  moldau pipe status`,
+		Args: command.ArgsBetween(1, 1),
+		RunE: func(cmd *cobra.Command, args []string) error { return run(cmd.Context(), c, args[0], &f) },
+	}
+	set := cmd.Flags()
+	set.SortFlags = false
+	set.StringSliceVar(&f.options.Topics, "topics", nil, "topics to read")
+	set.StringVar(&f.to, "to", "", "topic to write, or an expression for it (default with --to-context: the same name)")
+	set.StringVar(&f.toContext, "to-context", "", "write to the cluster of this context")
+	set.StringVar(&f.filter, "filter", "", "pass only the records for which this expression is true")
+	set.StringVar(&f.edit, "map", "", "jq expression that returns the changed record")
+	set.StringVar(&f.options.Rejects, "rejects", "", "topic in the source cluster for the records that fail")
+	set.StringVar(&f.from, "from", "start", "position at which a new pipe starts")
+	set.StringVar(&f.until, "until", "", "position to stop at, exclusive; by default, wait for new records")
+	set.BoolVar(&f.dryRun, "dry-run", false, "print the first results, and write and commit nothing")
+	set.BoolVar(&f.options.DropsTombstones, "drop-tombstones", false, "leave out the records whose value is null")
+	set.BoolVar(&f.options.IsPlain, "plain", false, "write decoded JSON, and use no schema in the destination")
+	set.StringVar(&f.keyFormat, "key-format", "", "decode keys in this format instead of detecting it")
+	set.StringVar(&f.valueFormat, "value-format", "", "decode values in this format instead of detecting it")
+	set.StringVar(&f.metricsAddress, "metrics-address", "", "host:port on which to serve /metrics (default: none)")
+	cmd.AddCommand(
+		connector.NewStatus(c, admin.Pipes),
+		connector.NewForget(c, admin.Pipes, "Its offsets stay in the group moldau-pipe-NAME."),
+	)
+	return cmd
+}
+
+func run(ctx context.Context, c *command.CLI, name string, f *flags) error {
+	runner, err := connector.NewRunner(c, admin.Pipes, admin.ConnectorPipe, name)
+	if err != nil {
+		return err
+	}
+	if err := f.parse(c, runner.ID()); err != nil {
+		return err
+	}
+	runner.Location = f.options.Destination
+	runner.MetricsAddress = f.metricsAddress
+	p := pipe.New(runner, f.options)
+	if f.dryRun {
+		return preview(ctx, c, p)
+	}
+	command.TuneGCForRecords(ctx, c)
+	err = p.Run(ctx)
+	written, rejected := p.Totals()
+	runner.Log.Info("the pipe has ended", "written", written, "rejected", rejected)
+	return err
+}
+
+// parse completes f.options.
+func (f *flags) parse(c *command.CLI, clientID string) (err error) {
+	o := &f.options
+	route := ""
+	if ident.CheckTopicName(f.to) == nil && !strings.HasPrefix(f.to, ".") {
+		o.To = f.to
+	} else {
+		route = f.to
+	}
+	if o.Mapping, err = recordjson.NewMapping(f.filter, route, f.edit); err != nil {
+		return command.AsUsageError(err)
+	}
+	if err := f.checkTopics(); err != nil {
+		return err
+	}
+	if o.From, err = admin.ParsePosition(f.from, c.Now()); err != nil {
+		return command.Usagef("--from: %v", err)
+	}
+	if f.until != "" {
+		until, err := admin.ParsePosition(f.until, c.Now())
+		if err != nil {
+			return command.Usagef("--until: %v", err)
+		}
+		o.Until = &until
+	}
+	if o.KeyFormat, err = recordjson.ParseFormat(f.keyFormat); err != nil {
+		return command.Usagef("--key-format: %v", err)
+	}
+	if o.ValueFormat, err = recordjson.ParseFormat(f.valueFormat); err != nil {
+		return command.Usagef("--value-format: %v", err)
+	}
+	o.Source = clusterOf(c, clientID)
+	o.Destination = cmp.Or(f.to, ".topic")
+	if f.toContext == "" {
+		return nil
+	}
+	other := c.WithContext(f.toContext)
+	o.Target = new(clusterOf(other, clientID))
+	o.Destination += " in " + f.toContext
+	_, err = other.Target()
+	return err
+}
+
+func (f *flags) checkTopics() error {
+	o := &f.options
+	o.Topics = slices.Compact(slices.Sorted(slices.Values(o.Topics)))
+	isLocal := f.toContext == ""
+	switch {
+	case len(o.Topics) == 0:
+		return command.Usagef("--topics is required")
+	case isLocal && o.To == "" && !o.Mapping.MayRoute():
+		return command.Usagef("--to is required, unless --to-context is given or --map sets .topic")
+	case isLocal && slices.Contains(o.Topics, o.To), slices.Contains(o.Topics, o.Rejects):
+		return command.Usagef("the pipe would read what it writes; --to and --rejects must not be in --topics")
+	case isLocal && o.Rejects != "" && o.Rejects == o.To:
+		return command.Usagef("--rejects gets records without their changes, so it must differ from --to")
+	}
+	return nil
+}
+
+func clusterOf(c *command.CLI, clientID string) pipe.Cluster {
+	connect := func(ctx context.Context) (*admin.Client, error) {
+		cl, err := c.ConnectQuietly(ctx, kgo.ClientID(clientID))
+		if err != nil {
+			return nil, err
+		}
+		return cl.Admin, nil
+	}
+	return pipe.Cluster{Connect: connect, Schemas: c.Schemas}
+}
+
+func preview(ctx context.Context, c *command.CLI, p *pipe.Pipe) error {
+	sample, err := p.Preview(ctx)
+	if err != nil {
+		return err
+	}
+	for _, result := range sample.Results {
+		fmt.Fprintf(c.Stdout, "%s\n", result)
+	}
+	fmt.Fprintf(c.Stderr, "dry run: %s from %s, %s\n", humanize.Plural(int64(len(sample.Results)), "result"),
+		humanize.Plural(int64(sample.Read), "record"), humanize.Plural(int64(len(sample.Failures)), "failure"))
+	return errors.Join(sample.Failures...)
+}

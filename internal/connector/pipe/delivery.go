@@ -1,0 +1,232 @@
+package pipe
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/connector"
+)
+
+const (
+	// sessionTimeout is how long the partitions of a dead copy wait.
+	sessionTimeout = 10 * time.Second
+	// transactionTimeout is how long the open transaction of a dead copy holds back the readers of its output.
+	transactionTimeout = 15 * time.Second
+	// deliveryTimeout limits the writing of one batch.
+	deliveryTimeout = 20 * time.Second
+	leaveTimeout    = 2 * time.Second
+
+	fetchBytesMax    = 4 << 20
+	bufferedBytesMax = 32 << 20
+)
+
+// delivery writes the results of a batch, and commits its offsets.
+type delivery interface {
+	consumer() *kgo.Client
+	// commit returns false if a rebalance has made it discard the batch and rewind the consumer.
+	commit(context.Context, *batch) (isCommitted bool, err error)
+	close()
+}
+
+func fetchOptions() []kgo.Opt {
+	return []kgo.Opt{
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
+		kgo.KeepControlRecords(), // so that the offsets pass the markers, and the lag reaches 0
+		kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()),
+		kgo.ConsumeResetOffset(kgo.NoResetOffset()),
+		kgo.FetchMaxBytes(fetchBytesMax),
+	}
+}
+
+func (p *Pipe) groupOptions() []kgo.Opt {
+	return append(fetchOptions(),
+		kgo.ConsumerGroup(p.group()),
+		kgo.ConsumeTopics(p.options.Topics...),
+		kgo.DisableAutoCommit(),
+		kgo.SessionTimeout(sessionTimeout),
+		kgo.HeartbeatInterval(time.Second),
+		kgo.MetadataMaxAge(destinationAgeMax), // finds new partitions
+	)
+}
+
+func producerOptions(all ...*destinations) []kgo.Opt {
+	return []kgo.Opt{
+		kgo.RecordPartitioner(kgo.ManualPartitioner()),
+		kgo.ProducerBatchCompression(kgo.NoCompression()), // so that a record's size is known beforehand
+		kgo.MaxBufferedBytes(bufferedBytesMax),
+		kgo.ProducerBatchMaxBytesFn(func(topic string) int32 {
+			const least, most = 512, 16 << 20 // below what the client accepts for a request
+			for _, ds := range all {
+				if limit, ok := ds.limits.Load(topic); ok {
+					return int32(min(max(limit.(int), least), most))
+				}
+			}
+			return batchBytesMax
+		}),
+	}
+}
+
+// produce waits until all records are acknowledged. After an error, the client must be closed.
+func produce(ctx context.Context, client *kgo.Client, lists ...[]kgo.Record) error {
+	failures := make(chan error, 1)
+	note := func(r *kgo.Record, err error) {
+		if err != nil {
+			select {
+			case failures <- explainProduceError(r.Topic, err):
+			default:
+			}
+		}
+	}
+	for _, records := range lists {
+		for i := range records {
+			client.Produce(ctx, &records[i], note)
+		}
+	}
+	if err := client.Flush(ctx); err != nil {
+		return &admin.Error{
+			Message: fmt.Sprintf("the destination has not acknowledged the records within %v", deliveryTimeout),
+			Hint:    "check it with: moldau cluster health",
+		}
+	}
+	select {
+	case err := <-failures:
+		return err
+	default:
+		return nil
+	}
+}
+
+func explainProduceError(topic string, err error) error {
+	isRefused := errors.Is(err, kerr.InvalidRecord) || errors.Is(err, kerr.InvalidTimestamp) ||
+		errors.Is(err, kerr.MessageTooLarge) || errors.Is(err, kerr.InvalidTopicException)
+	if isRefused {
+		return connector.Stopf("with DESCRIBE_CONFIGS on that topic, the pipe finds such a record beforehand",
+			"the topic %s has rejected a record after the committed offsets: %v", topic, err)
+	}
+	return admin.TranslateFor(err, topic)
+}
+
+// closeMember lets the other copies take over at once.
+func closeMember(client *kgo.Client) {
+	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
+	defer cancel()
+	client.AllowRebalance()
+	_ = client.LeaveGroupContext(ctx) // otherwise the session expires
+	client.Close()
+}
+
+// transactions is the delivery within one cluster.
+type transactions struct{ session *kgo.GroupTransactSession }
+
+func (p *Pipe) openTransactions(ctx context.Context, c clusters, t *transformer) (delivery, error) {
+	session, err := kgo.NewGroupTransactSession(slices.Concat(
+		c.source.Kafka.Opts(),
+		p.groupOptions(),
+		producerOptions(t.outputs, t.rejects),
+		[]kgo.Opt{kgo.TransactionalID(p.group() + "." + p.instance), kgo.TransactionTimeout(transactionTimeout)},
+	)...)
+	if err != nil {
+		return nil, err
+	}
+	d := transactions{session}
+	// This also aborts a transaction that the previous session has left open.
+	if _, _, err := session.Client().ProducerID(ctx); err != nil {
+		d.close()
+		return nil, fmt.Errorf("begin the transactions of %s: %w", p.group(), admin.Translate(err))
+	}
+	return d, nil
+}
+
+func (t transactions) consumer() *kgo.Client { return t.session.Client() }
+func (t transactions) close()                { closeMember(t.session.Client()) }
+
+func (t transactions) commit(ctx context.Context, b *batch) (bool, error) {
+	if len(b.last) == 0 {
+		return true, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, deliveryTimeout)
+	defer cancel()
+	if err := t.session.Begin(); err != nil {
+		return false, err
+	}
+	if err := produce(ctx, t.session.Client(), b.outputs, b.rejects); err != nil {
+		_, _ = t.session.End(ctx, kgo.TryAbort) // otherwise the next session or the timeout does
+		return false, err
+	}
+	return t.session.End(kgo.PreTxnCommitFnContext(ctx, b.restrictCommit), kgo.TryCommit)
+}
+
+// restrictCommit replaces the offsets of all that was polled with those of what was processed.
+func (b *batch) restrictCommit(req *kmsg.TxnOffsetCommitRequest) error {
+	type partition struct {
+		topic  string
+		number int32
+	}
+	last := map[partition]*kgo.Record{}
+	for _, r := range b.last {
+		last[partition{r.Topic, r.Partition}] = r
+	}
+	for i := range req.Topics {
+		topic := &req.Topics[i]
+		topic.Partitions = slices.DeleteFunc(topic.Partitions, func(p kmsg.TxnOffsetCommitRequestTopicPartition) bool {
+			return last[partition{topic.Topic, p.Partition}] == nil
+		})
+		for j := range topic.Partitions {
+			p := &topic.Partitions[j]
+			r := last[partition{topic.Topic, p.Partition}]
+			p.Offset = r.Offset + 1
+			p.LeaderEpoch = r.LeaderEpoch
+		}
+	}
+	req.Topics = slices.DeleteFunc(req.Topics, func(t kmsg.TxnOffsetCommitRequestTopic) bool { return len(t.Partitions) == 0 })
+	return nil
+}
+
+// relay is the delivery to another cluster.
+type relay struct{ source, target *kgo.Client }
+
+func (p *Pipe) openRelay(_ context.Context, c clusters, t *transformer) (delivery, error) {
+	target, err := kgo.NewClient(slices.Concat(c.target.Kafka.Opts(), producerOptions(t.outputs))...)
+	if err != nil {
+		return nil, err
+	}
+	source, err := kgo.NewClient(slices.Concat(
+		c.source.Kafka.Opts(), p.groupOptions(), producerOptions(t.rejects), []kgo.Opt{kgo.BlockRebalanceOnPoll()},
+	)...)
+	if err != nil {
+		target.Close()
+		return nil, err
+	}
+	return relay{source, target}, nil
+}
+
+func (r relay) consumer() *kgo.Client { return r.source }
+
+func (r relay) close() {
+	r.target.Close()
+	closeMember(r.source)
+}
+
+func (r relay) commit(ctx context.Context, b *batch) (bool, error) {
+	defer r.source.AllowRebalance()
+	if len(b.last) == 0 {
+		return true, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, deliveryTimeout)
+	defer cancel()
+	if err := produce(ctx, r.target, b.outputs); err != nil {
+		return false, err
+	}
+	if err := produce(ctx, r.source, b.rejects); err != nil {
+		return false, err
+	}
+	return true, r.source.CommitRecords(ctx, b.last...)
+}

@@ -1,0 +1,146 @@
+package pipe
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sr"
+
+	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/recordjson"
+	"github.com/moldau/moldau/internal/connector"
+	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/partitioning"
+	"github.com/moldau/moldau/streams/serde"
+	"github.com/moldau/moldau/streams/serde/registry"
+)
+
+const (
+	// destinationAgeMax is how soon a pipe notices more partitions, a new schema or a new topic.
+	destinationAgeMax = 30 * time.Second
+	// destinationsMax limits the remembered topics, whose names come from the records.
+	destinationsMax = 10_000
+	// batchBytesMax applies to a topic whose limit is unknown. It is the brokers' default.
+	batchBytesMax = 1 << 20
+)
+
+// destination is what a pipe knows about a topic that it writes.
+type destination struct {
+	absence    error // why there is no such topic
+	partitions int32
+	hash       partitioning.Hash
+	rules      admin.RecordRules
+	encoder    recordjson.MappedEncoder
+	described  time.Time
+}
+
+// destinations describes the topics of one cluster when they are needed.
+type destinations struct {
+	client  *admin.Client
+	schemas recordjson.Schemas // nil if the topics take records as they are
+	// template has the settings of each encoder.
+	template recordjson.MappedEncoder
+	byName   map[string]*destination
+	limits   sync.Map // the largest batch of each topic, which the producer reads
+}
+
+// get fails only if the cluster or the registry does. A topic that does not exist has its absence.
+func (ds *destinations) get(ctx context.Context, topic string, now time.Time) (*destination, error) {
+	earlier := ds.byName[topic]
+	if earlier != nil && now.Sub(earlier.described) < destinationAgeMax {
+		return earlier, nil
+	}
+	d, err := ds.describe(ctx, topic, earlier)
+	if err != nil {
+		return nil, err
+	}
+	if ds.byName == nil || len(ds.byName) >= destinationsMax {
+		ds.byName = map[string]*destination{}
+	}
+	d.described = now
+	ds.byName[topic] = d
+	return d, nil
+}
+
+func (ds *destinations) describe(ctx context.Context, topic string, earlier *destination) (*destination, error) {
+	if err := ident.CheckTopicName(topic); err != nil {
+		return &destination{absence: fmt.Errorf("cannot write to %.80q: %w", topic, err)}, nil
+	}
+	details, err := ds.client.TopicDetails(kadm.WithAuthorizedOps(ctx), topic)
+	existed := earlier != nil && earlier.absence == nil
+	if errors.Is(err, kerr.UnknownTopicOrPartition) && !existed { // otherwise a new session makes sure
+		return &destination{absence: &admin.Error{
+			Message: fmt.Sprintf("the topic %s does not exist", topic),
+			Hint:    "create it with: moldau topic create " + topic,
+		}}, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	d := &destination{
+		partitions: int32(len(details[topic].Partitions)),
+		rules:      ds.client.RecordRules(ctx, details[topic]),
+		encoder:    ds.template,
+	}
+	if d.rules.BatchBytesMax > 0 {
+		ds.limits.Store(topic, d.rules.BatchBytesMax)
+	}
+	if existed {
+		d.hash = earlier.hash
+	} else if d.hash, err = ds.client.DetectPartitioner(ctx, topic); err != nil {
+		return nil, err
+	}
+	d.encoder.Topic = topic
+	d.encoder.Schemas = ds.schemas
+	return d, ds.findSchemas(ctx, &d.encoder)
+}
+
+// findSchemas makes the encoder use the latest schemas of its topic, if it has any.
+func (ds *destinations) findSchemas(ctx context.Context, e *recordjson.MappedEncoder) (err error) {
+	if ds.schemas == nil || e.IsPlain {
+		return nil
+	}
+	if e.Key, err = ds.findSchema(ctx, e.Topic+"-key"); err != nil {
+		return err
+	}
+	e.Value, err = ds.findSchema(ctx, e.Topic+"-value")
+	return err
+}
+
+func (ds *destinations) findSchema(ctx context.Context, subject string) (recordjson.Encoding, error) {
+	w, err := ds.schemas.Writer(ctx, registry.Selector{Subject: subject})
+	response, isResponse := errors.AsType[*sr.ResponseError](err)
+	isAbsent := isResponse && response.StatusCode == http.StatusNotFound && !errors.Is(err, serde.ErrTemporary)
+	const hint = "if the destination needs no schema, add --plain"
+	switch {
+	case err == nil:
+		selector := registry.Selector{Subject: subject, Version: w.Version}
+		return recordjson.Encoding{Format: recordjson.Registry, Schema: selector}, nil
+	case isAbsent || errors.Is(err, recordjson.ErrNoRegistry):
+		return recordjson.Encoding{}, nil
+	case registry.IsForbidden(err):
+		return recordjson.Encoding{}, connector.Stopf(hint, "%v", err)
+	}
+	return recordjson.Encoding{}, &admin.Error{Message: err.Error(), Hint: hint, Err: err}
+}
+
+// place chooses the partition of r, and fails if the broker would reject it. Records without a key keep the
+// order of their source partition.
+func (d *destination) place(r *kgo.Record, sourcePartition int32, now time.Time) error {
+	r.Partition = sourcePartition % d.partitions
+	if r.Key != nil {
+		r.Partition = d.hash.Partition(r.Key, d.partitions)
+	}
+	if size, limit := admin.RecordSize(r), cmp.Or(d.rules.BatchBytesMax, batchBytesMax); size > limit {
+		return fmt.Errorf("the result has %d bytes, but the max.message.bytes of %s is %d", size, r.Topic, limit)
+	}
+	return d.rules.Check(r, now)
+}

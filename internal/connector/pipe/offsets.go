@@ -1,0 +1,137 @@
+package pipe
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/connector"
+)
+
+func (p *Pipe) group() string { return p.runner.ID() }
+
+// committedOffsets returns the offsets of the pipe's group.
+func (p *Pipe) committedOffsets(ctx context.Context, cl *admin.Client) (admin.Offsets, error) {
+	fetched, err := cl.Kadm.FetchOffsets(ctx, p.group())
+	if err = cmp.Or(err, fetched.Error()); err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
+		return nil, admin.GroupError(p.group(), err)
+	}
+	committed := admin.Offsets{}
+	for topic, partitions := range fetched {
+		for partition, offset := range partitions {
+			if offset.At >= 0 && slices.Contains(p.options.Topics, topic) {
+				committed.Set(topic, partition, offset.At)
+			}
+		}
+	}
+	return committed, nil
+}
+
+// starts are the offsets at which a pipe would begin now.
+type starts struct {
+	all         admin.Offsets
+	uncommitted admin.Offsets
+}
+
+// resolveRange returns where the pipe continues, and sets p.stops.
+func (p *Pipe) resolveRange(ctx context.Context, cl *admin.Client) (starts, error) {
+	partitions, err := cl.SelectPartitions(ctx, p.options.Topics, nil /* selected */)
+	if errors.Is(err, kerr.UnknownTopicOrPartition) {
+		return starts{}, connector.Stopf("check --topics, or create the topic first", "%v", err)
+	}
+	if err != nil {
+		return starts{}, err
+	}
+	bounds, err := cl.FetchOffsetBounds(ctx, partitions, admin.ReadCommitted)
+	if err != nil {
+		return starts{}, err
+	}
+	if p.options.Until != nil && p.stops == nil {
+		if p.stops, err = resolveWithin(ctx, cl, *p.options.Until, partitions, bounds); err != nil {
+			return starts{}, err
+		}
+	}
+	from, err := resolveWithin(ctx, cl, p.options.From, partitions, bounds)
+	if err != nil {
+		return starts{}, err
+	}
+	committed, err := p.committedOffsets(ctx, cl)
+	if err != nil {
+		return starts{}, err
+	}
+	s := starts{all: admin.Offsets{}, uncommitted: admin.Offsets{}}
+	for topic, numbers := range partitions {
+		if len(committed[topic]) > 0 { // any other partition was added since, and must be read whole
+			from[topic] = bounds.Start[topic]
+		}
+		for _, partition := range numbers {
+			offset, isCommitted := committed[topic][partition]
+			if !isCommitted {
+				offset = from[topic][partition]
+				s.uncommitted.Set(topic, partition, offset)
+			}
+			s.all.Set(topic, partition, offset)
+		}
+	}
+	if len(committed) > 0 && p.options.From != (admin.Position{}) {
+		p.runner.Log.Info("continuing at the committed offsets; --from applies only to new topics", "group", p.group())
+	}
+	return s, nil
+}
+
+// resolveWithin moves an offset that the user has named into each partition.
+func resolveWithin(
+	ctx context.Context, cl *admin.Client, position admin.Position, partitions map[string][]int32, b admin.OffsetBounds,
+) (admin.Offsets, error) {
+	offsets, err := cl.ResolvePosition(ctx, position, partitions, b)
+	if err != nil {
+		return nil, err
+	}
+	for topic, numbers := range offsets {
+		for partition, offset := range numbers {
+			numbers[partition] = min(max(offset, b.Start[topic][partition]), b.End[topic][partition])
+		}
+	}
+	return offsets, nil
+}
+
+// commitStarts fixes where the pipe begins. A position such as "end" would otherwise move with each restart,
+// and skip the records of a partition that has had no commit.
+func (p *Pipe) commitStarts(ctx context.Context, cl *admin.Client, s starts) error {
+	if len(s.uncommitted) == 0 {
+		return nil
+	}
+	err := cl.Kadm.CommitAllOffsets(ctx, p.group(), s.uncommitted.ToCommitOffsets())
+	// If the group has members, one of them has done this. The partitions that it lacked are read whole.
+	if err == nil || errors.Is(err, kerr.UnknownMemberID) || errors.Is(err, kerr.IllegalGeneration) {
+		return nil
+	}
+	return admin.GroupError(p.group(), err)
+}
+
+// hasReachedStops reports whether the copies have committed all of the range.
+func (p *Pipe) hasReachedStops(ctx context.Context, cl *admin.Client) (bool, error) {
+	committed, err := p.committedOffsets(ctx, cl)
+	if err != nil {
+		return false, err
+	}
+	return isExhausted(ctx, cl, committed, p.stops)
+}
+
+// isExhausted reports whether no record is left between next and stops. A gap may end a range.
+func isExhausted(ctx context.Context, cl *admin.Client, next, stops admin.Offsets) (bool, error) {
+	for _, stop := range stops.ToSortedList("" /* group */) {
+		for at := next[stop.Topic][stop.Partition]; at < stop.Offset; {
+			after, _, err := cl.NextRecordOffset(ctx, stop.Topic, stop.Partition, at, admin.ReadCommitted)
+			if err != nil || after <= at {
+				return false, err
+			}
+			at = after
+		}
+	}
+	return true, nil
+}
