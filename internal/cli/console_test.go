@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/node/broker"
 	"github.com/moldau/moldau/internal/testkit/cluster"
 	"github.com/moldau/moldau/internal/web/console"
@@ -165,7 +164,7 @@ func TestConsoleAsksBeforeDataLoss(t *testing.T) {
 	for _, c := range []struct{ path, body, risk string }{
 		{"topic/config", `{"name":"empty","key":"retention.ms","value":"1h"}`, ""},
 		{"topic/partitions", `{"name":"empty","partitions":2}`, ""},
-		{"topic/partitions", `{"name":"orders","partitions":2}`, "orders: " + admin.MovedKeysWarning},
+		{"topic/partitions", `{"name":"orders","partitions":2}`, "orders: with more partitions, new records of a key"},
 		// The topic has 100 hours. Broker 3 has 99, and then 103 as the others.
 		{"topic/config", `{"name":"orders","key":"retention.ms"}`, "orders: the inherited retention.ms=99h" + loss},
 		{"broker/config", `{"name":"3","key":"log.retention.ms","value":"103h"}`, ""},

@@ -24,15 +24,21 @@ const exitDataError = 65
 // concurrencyMax is half of the share sessions that a broker allows by default.
 const concurrencyMax = 1000
 
+// postTimeout replaces the lock duration as the default limit, because a request that hangs is common.
+const postTimeout = time.Minute
+
 // countDelayedTimeout limits how long an unavailable broker can hold up the summary.
 const countDelayedTimeout = 5 * time.Second
 
 func newQueueWork(c *command.CLI) *cobra.Command {
 	var options worker.Options
 	var timeout time.Duration
+	var address string
+	var headers []string
+	var decodes bool
 	cmd := &cobra.Command{
-		Use:   "work NAME -- COMMAND [ARG...]",
-		Short: "Run a command for each record of a queue",
+		Use:   "work NAME [-- COMMAND [ARG...]]",
+		Short: "Run a command or post to a URL for each record of a queue",
 		Long: `Runs COMMAND once per delivery, with the record's value on standard input, and renews
 the record's lock while it runs. Its exit status decides what happens to the record:
 
@@ -44,19 +50,35 @@ the record's lock while it runs. Its exit status decides what happens to the rec
 The environment has MOLDAU_QUEUE, and MOLDAU_RECORD_ followed by TOPIC, PARTITION,
 OFFSET, TIMESTAMP (Unix milliseconds), ATTEMPT, KEY, KEY_BASE64 and HEADERS (JSON).
 
+With --post, each value is the body of a request instead. 2xx accepts the record. 408,
+425, 429, 5xx and a timeout release it, and Retry-After is honored. After a redirect, 401,
+405 or 407, the record stays in the queue and work fails. Any other status rejects it.
+
 On SIGINT or SIGTERM, work takes no more records and lets the running commands finish.`,
 		Example: `  moldau queue work emails -- ./send-email
   moldau queue work thumbnails --concurrency 8 --command-timeout 2m -- python3 resize.py
+  moldau queue work to-crm --post https://crm.example/hook --decode -H @headers.txt
   moldau queue work emails --idle 5s -- cat`,
-		Args:              command.ArgsBetween(2, command.UnlimitedArgs),
+		Args:              command.ArgsBetween(1, command.UnlimitedArgs),
 		ValidArgsFunction: completeQueues(c),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if cmd.ArgsLenAtDash() != 1 {
-				return command.Usagef("expected NAME -- COMMAND [ARG...]")
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			switch isPost := cmd.Flags().Changed("post"); {
+			case isPost && len(args) == 1:
+				if options.Post, err = parseEndpoint(address, headers); err != nil {
+					return err
+				}
+			case isPost || len(headers) > 0 || cmd.ArgsLenAtDash() != 1 || len(args) == 1:
+				return command.Usagef("expected NAME -- COMMAND [ARG...], or NAME --post URL [-H HEADER]")
+			}
+			if decodes {
+				options.Schemas = c.Schemas
 			}
 			options.Queue = args[0]
 			options.Command = args[1:]
 			options.Timeout = ifGiven(cmd, "command-timeout", timeout)
+			if options.Post != nil && options.Timeout == nil {
+				options.Timeout = new(postTimeout)
+			}
 			if err := checkWorkFlags(cmd, options); err != nil {
 				return err
 			}
@@ -65,9 +87,13 @@ On SIGINT or SIGTERM, work takes no more records and lets the running commands f
 	}
 	flags := cmd.Flags()
 	flags.SortFlags = false
+	flags.StringVar(&address, "post", "", "post each record to this URL instead of running a command")
+	flags.StringArrayVarP(&headers, "header", "H", nil, "header for --post as 'Name: value', or @FILE (repeatable)")
+	flags.BoolVarP(&decodes, "decode", "d", false, "decode keys and values, such as Avro to JSON")
 	flags.IntVarP(&options.Concurrency, "concurrency", "j", 1, "number of commands that run at once")
 	flags.DurationVar(&timeout, "command-timeout", 0,
-		"stop a command after this time, and release its record; 0 for no limit (default: the queue's lock duration)")
+		"stop a command after this time, and release its record; 0 for no limit "+
+			"(default: the queue's lock duration, or 1m with --post)")
 	flags.IntSliceVar(&options.RejectStatuses, "reject-status", []int{exitDataError},
 		"exit statuses that make the record a dead letter at once")
 	flags.DurationVar(&options.Grace, "grace", 25*time.Second,
@@ -82,6 +108,8 @@ func checkWorkFlags(cmd *cobra.Command, o worker.Options) error {
 	switch {
 	case o.Concurrency < 1 || o.Concurrency > concurrencyMax:
 		return command.Usagef("--concurrency must be between 1 and %d", concurrencyMax)
+	case o.Post != nil && cmd.Flags().Changed("reject-status"):
+		return command.Usagef("--reject-status applies only to a command")
 	case cmd.Flags().Changed("max") && o.Max < 1:
 		return command.Usagef("--max must be at least 1")
 	case min(o.Grace, o.Idle) < 0, o.Timeout != nil && *o.Timeout < 0:
@@ -95,12 +123,22 @@ func checkWorkFlags(cmd *cobra.Command, o worker.Options) error {
 	return nil
 }
 
-func work(ctx context.Context, c *command.CLI, options worker.Options) (err error) {
-	if _, err := exec.LookPath(options.Command[0]); errors.Is(err, exec.ErrDot) {
-		return command.Usagef("the command is in the current directory; write .%c%s", filepath.Separator,
-			options.Command[0])
-	} else if err != nil {
+func checkCommand(program string) error {
+	_, err := exec.LookPath(program)
+	if errors.Is(err, exec.ErrDot) {
+		return command.Usagef("the command is in the current directory; write .%c%s", filepath.Separator, program)
+	}
+	if err != nil {
 		return fmt.Errorf("cannot run the command: %w", err)
+	}
+	return nil
+}
+
+func work(ctx context.Context, c *command.CLI, options worker.Options) (err error) {
+	if options.Post == nil {
+		if err := checkCommand(options.Command[0]); err != nil {
+			return err
+		}
 	}
 	options.Topics, err = topicsToWork(ctx, c, options)
 	if err != nil {

@@ -54,9 +54,10 @@ that are themselves JSON values, omit --json. --partition overrides the partitio
 of a line; use -p -1 to copy records to a topic with another number of partitions.
 
 Clients hash keys differently: Java uses murmur2, librdkafka crc32 and Sarama
-fnv1a. By default the command uses the hash that the topic's latest keys fit, or
-murmur2 if they fit none clearly or it may not read them. If the brokers do not
-return enough keys within --timeout, it fails instead of guessing.
+fnv1a. By default the command uses the hash that the topic's latest keys fit, also
+if partitions were added since, or murmur2 if they fit none clearly or it may not
+read them. If the brokers do not return enough keys within --timeout, it fails
+instead of guessing.
 
 ` + encodingHelp + `
 

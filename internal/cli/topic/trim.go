@@ -37,7 +37,8 @@ The position becomes the partition's log start offset. Deleted records cannot be
 
 --before is an offset (42), end (delete all records), -10 (keep the last ten offsets),
 +10 (delete the first ten offsets), or the first record at or after a time (@2026-01-01, @-7d).
-If an offset is beyond the end of any selected partition, nothing is deleted.
+If an offset is beyond the end of any selected partition, or a time is in the future,
+nothing is deleted.
 
 The topic's cleanup.policy must include delete. An internal topic that a streams application
 uses needs --allow-breaking with the application's name.

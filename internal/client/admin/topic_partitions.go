@@ -12,10 +12,6 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// MovedKeysWarning is the risk of adding partitions to a topic that has records. Partitions cannot be
-// removed again.
-const MovedKeysWarning = "with more partitions, new records of a key can go to another partition than its old ones"
-
 // CheckAddPartitions returns the error with which AddPartitions refuses topics before anything is sent.
 func CheckAddPartitions(topics []string) error {
 	i := slices.IndexFunc(topics, ident.IsInternalTopic)
@@ -26,19 +22,18 @@ func CheckAddPartitions(topics []string) error {
 		"its coordinators would look for the state of groups or transactions in the wrong ones", topics[i])}
 }
 
-// FindMovedKeys returns a MovedKeysWarning for each of the topics that has records and fewer than total
-// partitions.
-func (cl *Client) FindMovedKeys(ctx context.Context, topics []string, total int) (warnings []string) {
+// FindGrowingTopicsWithRecords returns those of the topics that have records and fewer than total partitions.
+func (cl *Client) FindGrowingTopicsWithRecords(ctx context.Context, topics []string, total int) (growing []string) {
 	for _, d := range cl.findTopicsWithRecords(ctx, topics) {
 		if len(d.Partitions) < total && !d.IsInternal { // AddPartitions refuses an internal one
-			warnings = append(warnings, d.Topic+": "+MovedKeysWarning)
+			growing = append(growing, d.Topic)
 		}
 	}
-	return warnings
+	return growing
 }
 
 // AddPartitions raises the number of partitions of each topic to total. A front end first shows what
-// FindMovedKeys returns, and what ownership.FindGrowthConflicts does.
+// FindMovedKeys and FindGrowthConflicts of package ownership return.
 func (cl *Client) AddPartitions(ctx context.Context, topics []string, total int) error {
 	if err := CheckAddPartitions(topics); err != nil {
 		return err

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -34,6 +35,13 @@ func (cl *Client) PlanTrim(
 ) ([]TrimmedPartition, error) {
 	if ident.IsInternalTopic(topic) {
 		return nil, fmt.Errorf("cannot trim %s: it holds the state of groups or transactions", topic)
+	}
+	const clockErrorMax = time.Minute
+	if at := time.UnixMilli(before.N); before.Kind == PositionTime && time.Until(at) > clockErrorMax {
+		return nil, &Error{
+			Message: fmt.Sprintf("%s is in the future, so every record would be deleted", at.UTC().Format(time.RFC3339)),
+			Hint:    "check the date and its zone, or use --before end",
+		}
 	}
 	partitions, err := cl.SelectPartitions(ctx, []string{topic}, selected)
 	if err != nil {

@@ -177,10 +177,11 @@ func (p *planner) planPartitions(ctx context.Context, t topic) {
 			return
 		}
 	}
-	movesKeys := Risk{Text: admin.MovedKeysWarning}
 	// A starting node that applies a file has nobody to confirm the risk, so it skips the change.
-	if p.hasRecords(ctx, t.name) && !p.acceptRisk(c, movesKeys) {
-		return
+	if p.hasRecords(ctx, t.name) {
+		if !p.acceptRisk(c, Risk{Text: ownership.DescribeMovedKeys(ctx, p.cluster.Admin, []string{t.name})[0].Risk}) {
+			return
+		}
 	}
 	p.addChange(c, func(ctx context.Context, validateOnly bool) error {
 		req := kmsg.NewPtrCreatePartitionsRequest()

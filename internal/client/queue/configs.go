@@ -75,6 +75,20 @@ func ByTopic(ctx context.Context, cl *admin.Client) (map[string]string, error) {
 	return queues, err
 }
 
+// OrderedByTopic returns, by topic, a queue that runs the jobs of each key in order.
+func OrderedByTopic(ctx context.Context, cl *admin.Client) (map[string]string, error) {
+	groups, err := cl.GroupConfigs(ctx)
+	queues := map[string]string{}
+	for _, name := range slices.Sorted(maps.Keys(groups)) {
+		if q := ParseConfigs(name, groups[name]); q.Spec.OrderByKey != nil && *q.Spec.OrderByKey {
+			for _, topic := range q.Topics {
+				queues[topic] = name
+			}
+		}
+	}
+	return queues, err
+}
+
 // Check makes the checks with which Create begins, and reports whether that would have
 // nothing to do. The warning is that of Created.
 func Check(ctx context.Context, cl *admin.Client, spec Spec) (isComplete bool, warning string, err error) {

@@ -2,6 +2,8 @@ package recordjson
 
 import (
 	"encoding/base64"
+	"slices"
+	"strings"
 
 	"github.com/moldau/moldau/internal/kit/jsonvalue"
 )
@@ -31,6 +33,10 @@ func wantedMembers(selection jsonvalue.Selection) (wanted []wantedMember) {
 		}
 	}
 	return wanted
+}
+
+func readsValue(wanted []wantedMember) bool {
+	return slices.ContainsFunc(wanted, func(m wantedMember) bool { return strings.HasPrefix(m.name, "value") })
 }
 
 // newInput converts the wanted parts of r.

@@ -49,6 +49,9 @@ func NewExtractor(key, timestamp string) (*Extractor, error) {
 	return e, nil
 }
 
+// ReadsValue reports whether an expression parses any of the value.
+func (e *Extractor) ReadsValue() bool { return readsValue(e.both.wanted) }
+
 // Extract sets the key and the timestamp of r, whose value is not encoded yet. Null is an error, so that a
 // misspelled field is noticed. An empty string means no key.
 func (e *Extractor) Extract(ctx context.Context, r *kgo.Record) error {

@@ -35,9 +35,7 @@ func NewMapping(filter, route, edit string) (*Mapping, error) {
 			return nil, fmt.Errorf("invalid filter: %w", err)
 		}
 		m.needs.addMembers(m.filter.wanted)
-		m.filterReadsValue = slices.ContainsFunc(m.filter.wanted, func(w wantedMember) bool {
-			return w.name == "value" || w.name == "valueFormat" || w.name == "valueSchema"
-		})
+		m.filterReadsValue = readsValue(m.filter.wanted)
 	}
 	m.readsFormats = slices.ContainsFunc([]string{"keyFormat", "keySchema", "valueFormat", "valueSchema"}, m.needs.has)
 	m.selection = m.needs.toSelection()

@@ -61,3 +61,29 @@ func TestSample(t *testing.T) {
 		}
 	}
 }
+
+func TestHashIsFoundAfterGrowth(t *testing.T) {
+	for h := range hashCount {
+		for _, counts := range [][2]int32{{2, 6}, {3, 4}, {6, 100}} {
+			for _, newKeys := range []int{0, 30} {
+				s := NewSample(counts[1])
+				for i := range 60 + newKeys {
+					key := fmt.Appendf(nil, "customer-%d", i*7919)
+					s.Add(key, h.Partition(key, counts[i/60]))
+				}
+				got, isClear := s.BestBeforeGrowth()
+				// With two partitions, the variants of FNV-1a agree.
+				if !isClear || (got != h && (min(got, h) < FNV1a || counts[0] != 2)) {
+					t.Errorf("%v from %d to %d partitions, with %d new keys: %v, %t", h, counts[0], counts[1], newKeys, got, isClear)
+				}
+			}
+		}
+	}
+	s := NewSample(6)
+	for i := range 100 { // the topic had one partition
+		s.Add(fmt.Append(nil, i), 0)
+	}
+	if got, isClear := s.BestBeforeGrowth(); isClear {
+		t.Errorf("keys that say nothing give %v", got)
+	}
+}

@@ -1,7 +1,12 @@
 package partitioning
 
+import "math"
+
 // sampleKeysMin is the number of keys below which a hash too often fits by chance.
 const sampleKeysMin = 3
+
+// misplacedMax limits the keys that are tried with earlier numbers of partitions.
+const misplacedMax = 200
 
 // Sample finds the hash that the producers of a topic use. A key counts once per partition, so that a
 // frequent one does not outvote the others.
@@ -9,7 +14,10 @@ type Sample struct {
 	partitions int32
 	seen       map[sampledKey]bool
 	fitting    [hashCount]int
+	misplaced  [hashCount][]placedSum // the keys that do not fit
 }
+
+type placedSum struct{ sum, partition uint32 }
 
 type sampledKey struct {
 	digest    uint32 // keys can be large
@@ -32,6 +40,8 @@ func (s *Sample) Add(key []byte, partition int32) bool {
 	for h := range hashCount {
 		if h.Partition(key, s.partitions) == partition {
 			s.fitting[h]++
+		} else if len(s.misplaced[h]) < misplacedMax {
+			s.misplaced[h] = append(s.misplaced[h], placedSum{h.sum(key), uint32(partition)})
 		}
 	}
 	return true
@@ -60,6 +70,29 @@ func (s *Sample) Best() (best Hash, isClear bool) {
 	allFitCRC32 := best == CRC32 && s.fitting[best] == s.Len()
 	if !isClear && !allFitCRC32 {
 		return Murmur2, false
+	}
+	return best, isClear
+}
+
+// BestBeforeGrowth returns the hash that has placed the keys while the topic had fewer partitions. It returns
+// false unless the keys that do not fit now are too many to fit one earlier number by chance.
+func (s *Sample) BestBeforeGrowth() (best Hash, isClear bool) {
+	const odds = 1000
+	evidenceMin := math.Log(odds * float64(s.partitions)) // each number is another chance
+	for h := range hashCount {
+		for earlier := uint32(2); earlier < uint32(s.partitions); earlier++ {
+			fitting := 0
+			for _, k := range s.misplaced[h] {
+				if k.sum%earlier == k.partition {
+					fitting++
+				}
+			}
+			evidence := float64(fitting) * math.Log(float64(earlier))
+			if 10*fitting >= 9*len(s.misplaced[h]) && evidence > evidenceMin {
+				best, evidenceMin = h, evidence
+				isClear = true
+			}
+		}
 	}
 	return best, isClear
 }

@@ -181,7 +181,9 @@ func addPartitions(ctx context.Context, s *session, req partitionCount) (any, er
 	topics := []string{req.Name}
 	conflicts, warning := ownership.FindGrowthConflicts(ctx, s.admin, topics, req.Partitions)
 	risks := ownership.Risks(conflicts)
-	risks = append(risks, s.admin.FindMovedKeys(ctx, topics, req.Partitions)...)
+	for _, moved := range ownership.FindMovedKeys(ctx, s.admin, topics, req.Partitions) {
+		risks = append(risks, moved.String())
+	}
 	if warning != "" {
 		risks = append(risks, warning)
 	}

@@ -213,7 +213,6 @@ func (p *producer) build(ctx context.Context, d draft) (r outgoing, err error) {
 		p.rq.withoutCPU(ctx, func() {}) // yield to the requests that wait
 		p.turn = turn{}
 	}
-	r.partition = p.keyless
 	r.Timestamp = p.now
 	if r.Key, err = d.keyEncoder.encode(d.key); err != nil {
 		return r, within("key", err)
@@ -230,15 +229,20 @@ func (p *producer) build(ctx context.Context, d draft) (r outgoing, err error) {
 		}
 		r.Timestamp = moldau.Timestamp(*d.timestamp)
 	}
-	switch {
-	case d.partition != nil:
+	r.partition = p.partitionOf(r.Key)
+	if d.partition != nil {
 		r.partition = *d.partition
-	case r.Key != nil:
-		p.keyed.Key = r.Key
-		r.partition = int32(p.partitioner.Partition(&p.keyed, len(p.topic.leaders)))
 	}
 	p.bytes += recordOverhead + len(r.Key) + len(r.Value) + len(d.headers) + headerOverhead*len(r.Headers)
 	return r, p.topic.checkPartition(r.partition)
+}
+
+func (p *producer) partitionOf(key []byte) int32 {
+	if key == nil {
+		return p.keyless
+	}
+	p.keyed.Key = key
+	return int32(p.partitioner.Partition(&p.keyed, len(p.topic.leaders)))
 }
 
 // summarize returns the failure that decides the status of a request with total outcomes, or nil if there are

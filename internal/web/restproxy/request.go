@@ -217,12 +217,17 @@ func (rq *request) readBody() ([]byte, error) {
 	return body, rq.reserveTotal(bodyCopies * len(body))
 }
 
-// readBodyUpTo reserves memory as the body arrives, so that a Content-Length alone takes little.
 func (rq *request) readBodyUpTo(bytesMax int) ([]byte, error) {
-	tooLarge := errorf(codeTooLarge, "the body exceeds %d bytes; send fewer records at a time", bytesMax)
 	if encoding := rq.r.Header.Get("Content-Encoding"); encoding != "" && encoding != "identity" {
 		return nil, errorf(http.StatusUnsupportedMediaType, "the Content-Encoding %.40q is not supported", encoding)
 	}
+	return rq.readEncodedBody(bytesMax)
+}
+
+// readEncodedBody returns the body as it is sent, and never nil without an error. It reserves memory as the
+// body arrives, so that a Content-Length alone takes little.
+func (rq *request) readEncodedBody(bytesMax int) ([]byte, error) {
+	tooLarge := errorf(codeTooLarge, "the body exceeds the limit of %d bytes; send less at a time", bytesMax)
 	if rq.r.ContentLength > int64(bytesMax) {
 		return nil, tooLarge
 	}

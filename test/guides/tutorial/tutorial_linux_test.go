@@ -37,6 +37,11 @@ func TestDocuments(t *testing.T) {
 		sh.mustRun(mountEmptyDisk)
 		follow(t, sh, parseSteps(t, readFile(t, root, "docs/operate/undo/undelete.md")))
 	})
+	t.Run("from a file to a URL", func(t *testing.T) {
+		sh := startShell(t, root, environment)
+		sh.mustRun(`go install ./cmd/moldau && export PATH="$GOBIN:$PATH" MOLDAU_LOG_DIRS=~/pipeline-data && cd`)
+		follow(t, sh, parseSteps(t, readFile(t, root, "docs/develop/records/pipeline.md")))
+	})
 	t.Run("everyday changes", func(t *testing.T) {
 		sh := startShell(t, root, environment)
 		sh.mustRun(`go install ./cmd/moldau && export PATH="$GOBIN:$PATH" MOLDAU_LOG_DIRS=~/changes-data && cd`)

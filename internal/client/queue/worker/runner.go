@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/recordjson"
 )
 
 const (
@@ -27,11 +28,12 @@ const (
 type runner struct {
 	*worker
 	client    *kgo.Client
-	member    string             // the same in all sessions, so that a new leader recognizes the holder of a lock
-	known     map[int32]*session // by broker, including former leaders
-	sessions  []*session         // with the current leaders
-	turn      int                // selects the session that was used last; runners start at different ones
-	refreshAt time.Time          // when to find the leaders again
+	member    string              // the same in all sessions, so that a new leader recognizes the holder of a lock
+	known     map[int32]*session  // by broker, including former leaders
+	sessions  []*session          // with the current leaders
+	turn      int                 // selects the session that was used last; runners start at different ones
+	decoder   *recordjson.Decoder // nil until a record needs it
+	refreshAt time.Time           // when to find the leaders again
 }
 
 // runCommands runs one command after the other until the worker stops.
@@ -52,6 +54,7 @@ func (w *worker) runCommands() error {
 	defer r.close()
 	<-w.joining.Done() // until the worker has reached the group's coordinator
 	for w.reserve() {  // until the worker's limit of deliveries is used up
+		w.awaitPause(w.polling)
 		d, err := r.poll()
 		if d == nil || err != nil {
 			return err
@@ -90,34 +93,54 @@ func (r *runner) closeSession(s *session) {
 
 // The reasons for which a command is stopped.
 var (
-	errTimeout  = errors.New("the command exceeded its timeout")
-	errLockLost = errors.New("the lock could not be renewed, so the command was stopped")
-	errShutdown = errors.New("the command did not finish within the grace period")
+	errTimeout     = errors.New("the command exceeded its timeout")
+	errLockLost    = errors.New("the lock could not be renewed, so the command was stopped")
+	errShutdown    = errors.New("the command did not finish within the grace period")
+	errInterrupted = errors.New("returned to the queue because of the shutdown")
 )
 
-// process runs the command for a record, and returns the acknowledgement to send. With noAck, the record
-// is not at fault. Otherwise a command that fails sets d.failure. With an error, the runner must stop.
+// process works on a record, and returns the acknowledgement to send. With noAck, the record is not at
+// fault. Otherwise a failure sets d.failure. With an error, the runner must stop.
 func (r *runner) process(d *delivery) (kgo.AckStatus, error) {
 	ctx, stop := context.WithCancelCause(context.Background())
 	var watchers sync.WaitGroup
-	// Either watcher stops the command, with its reason as the cause.
+	defer watchers.Wait()
+	defer stop(nil)
+	// Either watcher stops the work, with its reason as the cause.
 	watchers.Go(func() { stop(r.holdLock(ctx, d)) })
+	if !r.awaitPause(ctx) {
+		return r.afterStop(ctx, d), nil
+	}
 	watchers.Go(func() { stop(r.awaitLimit(ctx, d)) })
-	exit, err := r.runCommand(ctx, d)
-	stopped := context.Cause(ctx)
-	stop(nil)
-	watchers.Wait()
+	if r.Schemas != nil {
+		if status, ok := r.decode(ctx, d); !ok {
+			return status, nil
+		}
+	}
+	if r.Post != nil {
+		return r.post(ctx, d)
+	}
+	return r.execute(ctx, d)
+}
 
+// afterStop returns the acknowledgement for work that ctx or an interrupt has ended.
+func (r *runner) afterStop(ctx context.Context, d *delivery) kgo.AckStatus {
+	cause := cmp.Or(context.Cause(ctx), errInterrupted)
+	if errors.Is(cause, errTimeout) {
+		d.failure = cause.Error()
+		return kgo.AckRelease
+	}
+	r.warnf("%s: %v", describe(d), cause)
+	return noAck
+}
+
+func (r *runner) execute(ctx context.Context, d *delivery) (kgo.AckStatus, error) {
+	exit, err := r.runCommand(ctx, d)
 	switch {
 	case err != nil:
 		return noAck, fmt.Errorf("cannot run the command, so %s stays in the queue: %w", describe(d), err)
-	case stopped != nil: // the exit status of a command that was told to stop does not mean that it is done
-		if errors.Is(stopped, errTimeout) {
-			d.failure = stopped.Error()
-			return kgo.AckRelease, nil
-		}
-		r.warnf("%s: %v", describe(d), stopped)
-		return noAck, nil
+	case ctx.Err() != nil: // the exit status of a command that was told to stop does not mean that it is done
+		return r.afterStop(ctx, d), nil
 	case exit.Success():
 		return kgo.AckAccept, nil
 	case CannotRun(exit.ExitCode()):

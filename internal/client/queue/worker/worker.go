@@ -1,5 +1,6 @@
 // Package worker implements `moldau queue work`: it runs a command for each record of a share group
-// (KIP-932), and acknowledges the record according to the command's exit status.
+// (KIP-932), and acknowledges the record according to the command's exit status. A request to an HTTP
+// endpoint can take the place of the command.
 //
 // The worker is one member of the group. Each of the commands that may run at once has a runner,
 // which locks one record at a time, in any partition. The runners send their own fetches, which a
@@ -21,6 +22,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net/http"
 	"os"
 	"slices"
 	"sync"
@@ -30,14 +32,18 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/recordjson"
 )
 
 // Options configures Run. Max and Idle do not apply if they are 0.
 type Options struct {
 	Queue   string
 	Topics  []string
-	Command []string // the program and its arguments
-	Env     []string // as in os.Environ
+	Command []string  // the program and its arguments
+	Env     []string  // as in os.Environ
+	Post    *Endpoint // gets the records instead of a command; may be nil
+	// Schemas returns the schema registry. If it is not nil, keys and values are decoded.
+	Schemas func(context.Context) recordjson.Schemas
 
 	Concurrency    int // the number of runners; at least 1
 	RejectStatuses []int
@@ -67,7 +73,8 @@ type Result struct {
 // Run works on the queue until ctx ends, a limit is reached, or an error occurs that would affect every
 // record. It then waits for the running commands. The result is also valid with an error.
 func Run(ctx context.Context, o Options) (Result, error) {
-	w := &worker{Options: o}
+	w := &worker{Options: o, http: newHTTPClient(o.Concurrency)}
+	defer w.http.CloseIdleConnections()
 	w.mu.warned = map[string]time.Time{}
 	var output sync.Mutex
 	w.Stdout = serialized(o.Stdout, &output)
@@ -133,16 +140,18 @@ type worker struct {
 	joining     context.Context    // ends once the coordinator has answered
 	markJoined  context.CancelFunc // ends joining
 
+	http          *http.Client
 	isLimitDenied atomic.Bool // the user may not read the limit of attempts
 
 	mu struct {
 		sync.Mutex
-		result     Result
-		reserved   int64                // how often a runner has asked to fetch a record
-		started    int64                // commands that have begun
-		running    int                  // commands that have begun and not ended
-		lastActive time.Time            // when the latest command ended
-		warned     map[string]time.Time // when each recent warning was written
+		result      Result
+		reserved    int64                // how often a runner has asked to fetch a record
+		started     int64                // commands that have begun
+		running     int                  // commands that have begun and not ended
+		lastActive  time.Time            // when the latest command ended
+		pausedUntil time.Time            // as an endpoint has asked
+		warned      map[string]time.Time // when each recent warning was written
 	}
 }
 

@@ -1,0 +1,132 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+)
+
+// hook is an endpoint that answers with the status in each body, or else with 200.
+type hook struct {
+	*httptest.Server
+	mu       sync.Mutex
+	requests []*http.Request
+	bodies   []string
+	times    []time.Time
+}
+
+func startHook(t *testing.T) *hook {
+	h := &hook{}
+	h.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.requests = append(h.requests, r)
+		h.bodies = append(h.bodies, string(body))
+		h.times = append(h.times, time.Now())
+		status, _ := strconv.Atoi(string(body))
+		w.Header().Set("Location", "/elsewhere")
+		if status == http.StatusTooManyRequests {
+			w.Header().Set("Retry-After", "1")
+		}
+		w.WriteHeader(max(status, http.StatusOK))
+		fmt.Fprint(w, "the reason")
+	}))
+	t.Cleanup(h.Close)
+	return h
+}
+
+func TestWorkPostsAndAcknowledgesByStatus(t *testing.T) {
+	s := newQueueShell(t, 1)
+	h := startHook(t)
+	s.do("queue create jobs --attempts 2 --backoff 0")
+	s.mustRun("201\n400\n503\n", "produce", "jobs")
+	r := s.run("", "queue", "work", "jobs", "--post", h.URL, "--max", "4")
+	if !strings.Contains(r.stderr, "1 accepted, 1 released, 1 rejected, 1 dead") || !strings.Contains(r.stderr, `HTTP 400 "the reason"`) {
+		t.Errorf("%+v", r)
+	}
+	if slices.ContainsFunc(h.requests, func(r *http.Request) bool { return r.RemoteAddr != h.requests[0].RemoteAddr }) {
+		t.Error("the requests have used several connections")
+	}
+
+	s.mustRun("429\n", "produce", "jobs")
+	s.do("queue work jobs --max 2 -j 2 --post " + h.URL)
+	if pause := h.times[5].Sub(h.times[4]); pause < time.Second {
+		t.Errorf("the request was repeated after %v", pause)
+	}
+
+	s.mustRun("307\n", "produce", "jobs")
+	s.refuses("queue work jobs --post "+h.URL+"/secret", "stays in the queue")
+	if len(h.requests) != 7 {
+		t.Errorf("there were %d requests, of which the last went to %s", len(h.requests), h.requests[len(h.requests)-1].URL)
+	}
+}
+
+func TestWorkPostsARecordAsText(t *testing.T) {
+	s := newQueueShell(t, 1)
+	h := startHook(t)
+	s.do("queue create jobs")
+	s.mustRun(`{"key":"a\r\nX-Injected: 1","value":{"n":1},"headers":{"Host":"evil","a:b\n":"\u007f"}}
+		{"key":"`+strings.Repeat("k", 5000)+`","value":7,"valueFormat":"int64"}`, "produce", "jobs", "--json")
+	file := filepath.Join(t.TempDir(), "headers.txt")
+	if err := os.WriteFile(file, []byte("\ufeffAuthorization: Bearer x\r\n\r\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s.mustRun("", "queue", "work", "jobs", "--post", h.URL, "--max", "2", "--decode", "-H", "@"+file)
+	for name, want := range map[string]string{
+		"Authorization":          "Bearer x",
+		"Content-Type":           "application/json",
+		"Moldau-Key":             "a%0D%0AX-Injected:%201",
+		"Moldau-Header-Host":     "evil",
+		"Moldau-Header-a%3Ab%0A": "%7F",
+		"X-Injected":             "",
+	} {
+		if got := h.requests[0].Header.Get(name); got != want {
+			t.Errorf("%s: %q, want %q", name, got, want)
+		}
+	}
+	if h.requests[0].Host == "evil" || h.bodies[1] != "7" || h.requests[1].Header.Get("Moldau-Omitted") != "true" {
+		t.Errorf("the host is %s, and the second request has %q and %v", h.requests[0].Host, h.bodies[1], h.requests[1].Header)
+	}
+}
+
+func TestUnreachableEndpointCostsNoAttemptUntilTheTimeout(t *testing.T) {
+	s := newQueueShell(t, 1)
+	s.do("queue create jobs --attempts 2 --backoff 0")
+	s.mustRun("a\nb\nc\n", "produce", "jobs")
+	address := "http://" + deadAddress + "/secret"
+	begun := time.Now()
+	r := s.run("", "queue", "work", "jobs", "--post", address, "--max", "1", "--command-timeout", "500ms")
+	if !strings.Contains(r.stderr, "cannot reach") || !strings.Contains(r.stderr, "0 accepted, 1 released") ||
+		strings.Contains(r.stderr, "secret") || time.Since(begun) < 500*time.Millisecond {
+		t.Errorf("after %v: %+v", time.Since(begun), r)
+	}
+}
+
+func TestMorePartitionsNeedConsentWhereKeysMatter(t *testing.T) {
+	s := newQueueShell(t, 1)
+	s.do("topic create plain")
+	s.do("topic create compacted -c cleanup.policy=compact")
+	s.do("queue create ordered --order-by-key --partitions 1")
+	for topic, risk := range map[string]string{"plain": "", "compacted": "a tombstone does not erase", "ordered": "the queue ordered"} {
+		s.do("topic alter -p 2 " + topic) // it has no records yet
+		s.mustRun("k:v\n", "produce", topic, "-K", ":")
+		s.expect("topic alter -p 3 --dry-run "+topic, exitOK, "risk: "+topic+": with more partitions")
+		if risk != "" {
+			s.refuses("topic alter -p 3 "+topic, risk)
+			s.do("topic alter -p 3 --yes " + topic)
+		} else {
+			s.do("topic alter -p 3 " + topic)
+		}
+	}
+	s.refuses("topic trim-prefix plain --yes --before @"+time.Now().AddDate(0, 0, 2).Format(time.DateOnly), "in the future")
+}
