@@ -66,7 +66,11 @@ func (r *runner) post(ctx context.Context, d *delivery) (kgo.AckStatus, error) {
 	case err == nil:
 		return r.judge(ctx, d, response)
 	case ctx.Err() != nil || r.interrupted.Err() != nil:
-		return r.afterStop(ctx, d), nil
+		status := r.afterStop(ctx, d)
+		if status == kgo.AckRelease {
+			d.failure = "no response within --command-timeout"
+		}
+		return status, nil
 	}
 	d.failure = "the request has failed: " + err.Error()
 	return kgo.AckRelease, nil
@@ -194,7 +198,7 @@ func (w *worker) retryWhileUnavailable(ctx context.Context, try func() error) {
 		if err == nil || ctx.Err() != nil {
 			return
 		}
-		w.warnRetrying(err)
+		w.warnUnlessRepeated(err)
 		if !w.sleep(ctx, backoff) {
 			return
 		}

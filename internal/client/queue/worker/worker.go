@@ -226,7 +226,14 @@ func (w *worker) warnUnlessFatal(err error) error {
 // warningInterval is the least time between two warnings with the same text.
 const warningInterval = time.Minute
 
+// warnRetrying is for the search for records, which is silent once the worker takes no more.
 func (w *worker) warnRetrying(err error) {
+	if w.polling.Err() == nil {
+		w.warnUnlessRepeated(err)
+	}
+}
+
+func (w *worker) warnUnlessRepeated(err error) {
 	w.mu.Lock()
 	maps.DeleteFunc(w.mu.warned, func(_ string, at time.Time) bool { return time.Since(at) >= warningInterval })
 	_, isRepeated := w.mu.warned[err.Error()]
@@ -234,7 +241,7 @@ func (w *worker) warnRetrying(err error) {
 		w.mu.warned[err.Error()] = time.Now()
 	}
 	w.mu.Unlock()
-	if !isRepeated && w.polling.Err() == nil {
+	if !isRepeated {
 		w.warnf("%v; retrying", err)
 	}
 }
