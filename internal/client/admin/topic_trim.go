@@ -39,7 +39,8 @@ func (cl *Client) PlanTrim(
 	const clockErrorMax = time.Minute
 	if at := time.UnixMilli(before.N); before.Kind == PositionTime && time.Until(at) > clockErrorMax {
 		return nil, &Error{
-			Message: fmt.Sprintf("%s is in the future, so every record would be deleted", at.UTC().Format(time.RFC3339)),
+			Message: fmt.Sprintf("%s is in the future, so every record would be deleted",
+				at.UTC().Format(time.RFC3339)),
 			Hint:    "check the date and its zone, or use --before end",
 		}
 	}

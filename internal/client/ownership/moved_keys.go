@@ -42,7 +42,8 @@ func DescribeMovedKeys(ctx context.Context, cl *admin.Client, growing []string) 
 		}
 		if name, isOrdered := ordered[topic]; isOrdered {
 			m.NeedsConsent = true
-			m.Risk += fmt.Sprintf("; the queue %s can then run a key's new jobs before or beside its unfinished ones", name)
+			m.Risk += fmt.Sprintf("; the queue %s can then run a key's new jobs before or beside its unfinished ones",
+				name)
 		}
 		risks = append(risks, m)
 	}

@@ -85,7 +85,8 @@ func (m *Mapping) Apply(ctx context.Context, results []Mapped, r *Record) ([]Map
 }
 
 func (m *Mapping) writesOnlyValue() bool {
-	return !slices.ContainsFunc(writableMembers, func(name string) bool { return name != "value" && m.writes.has(name) })
+	isOtherWritten := func(name string) bool { return name != "value" && m.writes.has(name) }
+	return !slices.ContainsFunc(writableMembers, isOtherWritten)
 }
 
 func unchanged(r *Record) Mapped {

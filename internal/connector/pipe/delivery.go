@@ -186,7 +186,8 @@ func (b *batch) restrictCommit(req *kmsg.TxnOffsetCommitRequest) error {
 			p.LeaderEpoch = r.LeaderEpoch
 		}
 	}
-	req.Topics = slices.DeleteFunc(req.Topics, func(t kmsg.TxnOffsetCommitRequestTopic) bool { return len(t.Partitions) == 0 })
+	isEmpty := func(t kmsg.TxnOffsetCommitRequestTopic) bool { return len(t.Partitions) == 0 }
+	req.Topics = slices.DeleteFunc(req.Topics, isEmpty)
 	return nil
 }
 

@@ -101,8 +101,8 @@ func (p *Pipe) poll(ctx context.Context, client *kgo.Client) (kgo.Fetches, error
 func (p *Pipe) explainFetchError(failed kgo.FetchError) error {
 	_, isTruncated := errors.AsType[*kgo.ErrDataLoss](failed.Err)
 	if isTruncated || errors.Is(failed.Err, kerr.OffsetOutOfRange) {
-		hint := fmt.Sprintf("to accept that, choose where to continue, as in: moldau group seek %s --to start --topic %s:%d",
-			p.group(), failed.Topic, failed.Partition)
+		hint := fmt.Sprintf("to accept that, choose where to continue, as in: "+
+			"moldau group seek %s --to start --topic %s:%d", p.group(), failed.Topic, failed.Partition)
 		return connector.Stopf(hint, "partition %d of %s has lost the records at which the pipe would continue",
 			failed.Partition, failed.Topic)
 	}

@@ -124,7 +124,7 @@ func (t *transformer) checkLoop(topic string) error {
 	case t.isLocal && slices.Contains(t.options.Topics, topic):
 		return recordError{fmt.Errorf("its destination %s is an input of the pipe", topic)}
 	case t.isLocal && topic == t.options.Rejects && topic != "":
-		return recordError{fmt.Errorf("its destination %s is the topic of --rejects, which has unmasked records", topic)}
+		return recordError{fmt.Errorf("its destination %s is that of --rejects, which has unmasked records", topic)}
 	}
 	return nil
 }
