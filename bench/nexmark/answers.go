@@ -13,8 +13,9 @@ const duckDBPackage = "duckdb-cli==1.5.5"
 
 // The files that DuckDB reads.
 const (
-	eventsFile = "events.json" // answers.sql has this name too
-	outputFile = "output.tsv"
+	eventsFile  = "events.json" // answers.sql has this name too
+	outputFile  = "output.tsv"
+	answersFile = "answers.db"
 )
 
 //go:embed answers.sql
@@ -30,11 +31,14 @@ func (b *bench) installDuckDB(ctx context.Context) error {
 
 // runSQL returns the rows of the statements, with their columns separated by spaces.
 func (b *bench) runSQL(ctx context.Context, sql string) (string, error) {
-	return b.runTool(ctx, b.path("venv/bin/duckdb"), "answers.db", "-bail", "-list", "-noheader", "-separator", " ",
+	return b.runTool(ctx, b.path("venv/bin/duckdb"), answersFile, "-bail", "-list", "-noheader", "-separator", " ",
 		"-c", sql)
 }
 
 func (b *bench) loadAnswers(ctx context.Context) error {
+	if err := os.RemoveAll(b.path(answersFile)); err != nil {
+		return err
+	}
 	if _, err := b.runSQL(ctx, answersSQL); err != nil {
 		return err
 	}

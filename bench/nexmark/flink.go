@@ -61,7 +61,12 @@ func (b *bench) measureFlink(ctx context.Context, q nexmark.Query) (measurement,
 		}
 		fmt.Fprintf(b.progress, "%s, flink, warming up: %.1f CPU seconds per million events\n", q.Name, m.JobCPU)
 	}
-	return b.measureMedian(ctx, flinkName, q, f.runJob)
+	measure := func(ctx context.Context, q nexmark.Query) (measurement, error) { return b.measure(ctx, q, f.runJob) }
+	medians, err := b.measureMedians(ctx, q, contender{system: flinkName, measure: measure})
+	if err != nil {
+		return measurement{}, err
+	}
+	return medians[0], nil
 }
 
 func (b *bench) startFlink(ctx context.Context) (_ *flink, err error) {

@@ -27,24 +27,54 @@ type jobUsage struct {
 	stateBytes     int64 // on disk, at the end
 }
 
-// measureMedian returns the repetition with the median CPU time.
-func (b *bench) measureMedian(ctx context.Context, system string, q nexmark.Query, run jobRunner) (measurement, error) {
-	var all []measurement
+// contender is a system with the function that measures one run of a query on it.
+type contender struct {
+	system  string
+	measure func(context.Context, nexmark.Query) (measurement, error)
+}
+
+// measureMedians returns the repetition with the median CPU time of each contender. They take turns, so
+// that a change in the machine's speed affects all.
+func (b *bench) measureMedians(ctx context.Context, q nexmark.Query, contenders ...contender) ([]measurement, error) {
+	all := make([][]measurement, len(contenders))
 	for range b.flags.Reps {
-		m, err := b.measure(ctx, q, run)
-		if err != nil {
-			return m, err
+		for n, c := range contenders {
+			m, err := c.measure(ctx, q)
+			if err == nil {
+				m.Rows, err = b.checkOutput(ctx, c.system, q)
+			}
+			if err != nil {
+				return nil, fmt.Errorf("%s on %s: %w", q.Name, c.system, err)
+			}
+			m.System = c.system
+			fmt.Fprintf(b.progress, "%s, %s: %.1f + %.1f CPU seconds per million events; %d rows are right\n",
+				q.Name, c.system, m.JobCPU, m.BrokerCPU, m.Rows)
+			all[n] = append(all[n], m)
 		}
-		m.System = system
-		if m.Rows, err = b.checkOutput(ctx, system, q); err != nil {
-			return m, err
-		}
-		fmt.Fprintf(b.progress, "%s, %s: %.1f + %.1f CPU seconds per million events; %d rows are right\n",
-			q.Name, system, m.JobCPU, m.BrokerCPU, m.Rows)
-		all = append(all, m)
 	}
-	slices.SortFunc(all, func(x, y measurement) int { return cmp.Compare(x.totalCPU(), y.totalCPU()) })
-	return all[len(all)/2], nil
+	var medians []measurement
+	for _, runs := range all {
+		slices.SortFunc(runs, func(x, y measurement) int { return cmp.Compare(x.totalCPU(), y.totalCPU()) })
+		medians = append(medians, runs[len(runs)/2])
+	}
+	return medians, nil
+}
+
+// libraryContenders returns a contender for each of b.libraries.
+func (b *bench) libraryContenders() (all []contender) {
+	for _, library := range b.libraries() {
+		run := func(ctx context.Context, q nexmark.Query, id string) (jobUsage, error) {
+			return b.runApplication(b.applicationCommand(ctx, library, q, id))
+		}
+		measure := func(ctx context.Context, q nexmark.Query) (measurement, error) {
+			if b.rate > 0 {
+				return b.measureLive(ctx, library, q)
+			}
+			return b.measure(ctx, q, run)
+		}
+		all = append(all, contender{system: library, measure: measure})
+	}
+	return all
 }
 
 // runID is the ID of the current run.
@@ -96,20 +126,24 @@ func (b *bench) internalBytes() (sum float64, _ error) {
 	return sum, err
 }
 
-// runApplication is a jobRunner for one of b.libraries.
-func (b *bench) runApplication(
-	ctx context.Context, library string, q nexmark.Query, id string,
-) (u jobUsage, err error) {
-	stateDir := b.path("state")
-	defer os.RemoveAll(stateDir)
+const stateDir = "state"
+
+// applicationCommand returns the command that runs a query with one of b.libraries.
+func (b *bench) applicationCommand(ctx context.Context, library string, q nexmark.Query, id string) *exec.Cmd {
 	app := exec.CommandContext(ctx, b.appPath(library), "-broker", b.broker.Address, "-query", q.Name, "-id", id)
 	if b.onDisk {
-		app.Args = append(app.Args, "-state", stateDir)
+		app.Args = append(app.Args, "-state", b.path(stateDir))
 	}
 	if b.profiles != "" && library == moldauName {
 		app.Args = append(app.Args, "-cpuprofile", filepath.Join(b.profiles, q.Name+".pprof"))
 	}
 	app.Stderr = b.progress
+	return app
+}
+
+// runApplication runs app to the end of its input, and deletes its state.
+func (b *bench) runApplication(app *exec.Cmd) (u jobUsage, err error) {
+	defer os.RemoveAll(b.path(stateDir))
 	out, err := app.Output()
 	if err != nil {
 		return u, err
@@ -120,7 +154,7 @@ func (b *bench) runApplication(
 		return u, err
 	}
 	if b.onDisk {
-		u.stateBytes, err = directorySize(stateDir)
+		u.stateBytes, err = directorySize(b.path(stateDir))
 	}
 	return u, err
 }

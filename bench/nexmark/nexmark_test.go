@@ -35,6 +35,17 @@ func TestMoldauAlone(t *testing.T) {
 			}
 		}
 	})
+	t.Run("a live job is right", func(t *testing.T) {
+		var out bytes.Buffer
+		args := []string{"-queries", "q5,q15", "-rate", "1000", "-seconds", "2", "-o", "json"}
+		if code := Run(args, &out, t.Output()); code != 0 {
+			t.Fatalf("code %d", code)
+		}
+		var r result
+		if err := json.Unmarshal(out.Bytes(), &r); err != nil || len(r.Runs) != 2 || r.Runs[0].JobCPU <= 0 {
+			t.Errorf("got %s: %v", &out, err)
+		}
+	})
 	t.Run("the check can fail", func(t *testing.T) {
 		flags := subject.NewFlags("nexmark", usage, moldauName, "" /* quick */)
 		q := nexmark.Queries()[0]

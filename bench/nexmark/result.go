@@ -30,6 +30,7 @@ func (m measurement) totalMiB() float64 { return m.JobMiB + m.BrokerMiB }
 
 type result struct {
 	Events int             `json:"events"`
+	Rate   int             `json:"live_events_per_second,omitempty"`
 	Runs   []measurement   `json:"runs"`
 	Ratios subject.Metrics `json:"ratios"`
 }
@@ -79,7 +80,11 @@ func meanOfTargetQueries(ratios map[string]float64) float64 {
 func (r *result) Failed() bool { return r.Ratios.Failed() }
 
 func (r *result) WriteTable(out io.Writer) error {
-	fmt.Fprintf(out, "%d events. CPU and internal topics are per million events, and memory is the peak.\n\n", r.Events)
+	input := fmt.Sprintf("%d events", r.Events)
+	if r.Rate > 0 {
+		input += fmt.Sprintf(", live at %d a second", r.Rate)
+	}
+	fmt.Fprintf(out, "%s. CPU and internal topics are per million events, and memory is the peak.\n\n", input)
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, "query\tsystem\tjob CPU s\tbroker CPU s\tinternal MB\tjob MiB\tanonymous MiB\t"+
 		"broker MiB\tdisk state MB\tevents/s\tright rows")

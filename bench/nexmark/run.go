@@ -23,6 +23,9 @@ against DuckDB. Flink SQL runs q0, q4, q5, q11, q15 and q19 beside them, on the 
 The input is a backlog of JSON events of about 290 bytes, in four partitions. Each query gets a new
 process. Flink's first runs it twice to warm up. Both write their output exactly once.
 
+With -rate, the events are produced while a Moldau job runs, and Flink is left out. The CPU is measured
+for -seconds, after a warm-up. The queries that join auctions with bids need a rate of at least 334.
+
 ` + differences + `
 It needs Linux and python3, with which it installs DuckDB. Flink needs a JDK and mvn.
 
@@ -33,6 +36,7 @@ Examples:
   go run ./bench nexmark -quick -only moldau
   go run ./bench nexmark -queries q4,q5,q11,q15
   go run ./bench nexmark -queries q4,q5,q11,q15 -only moldau -baseline HEAD~10 -reps 3
+  go run ./bench nexmark -queries q5,q15 -rate 10000
   go run ./bench nexmark -queries q18 -disk -events 20000000
 `
 
@@ -50,7 +54,8 @@ const (
 
 type bench struct {
 	flags    *subject.Flags
-	events   int
+	events   int // that are measured
+	rate     int // events per second; 0 for a backlog
 	queries  []nexmark.Query
 	onDisk   bool
 	profiles string
@@ -69,19 +74,27 @@ func Run(args []string, stdout, stderr io.Writer) int {
 	flags.SetDefault("heap", "2g")
 	b := &bench{flags: flags, queries: nexmark.Queries(), progress: stderr}
 	flags.IntVar(&b.events, "events", 1_000_000, "number of input events")
+	flags.IntVar(&b.rate, "rate", 0, "produce this many events per second to a running job, instead of a backlog")
+	seconds := flags.Int("seconds", 10, "duration of the measurement with -rate")
 	flags.Func("queries", "comma-separated `names`, such as q4,q5 (default all)", b.selectQueries)
 	flags.BoolVar(&b.onDisk, "disk", false, "keep Moldau's state on disk instead of in memory")
 	flags.StringVar(&b.profiles, "profiles", "", "existing `directory` for a CPU profile of each Moldau query")
 	flags.StringVar(&b.baseline, "baseline", "", "Git `revision` of an older streams library to compare with")
 	isValid := func() bool {
-		return b.events >= 10_000 && slices.Contains([]string{"moldau", "flink", "moldau,flink"}, flags.Only)
+		isRateValid := b.rate == 0 || (b.rate >= 10 && *seconds > 0 && flags.Only != flinkName)
+		isSystemKnown := slices.Contains([]string{"moldau", "flink", "moldau,flink"}, flags.Only)
+		return b.events >= 10_000 && isSystemKnown && isRateValid
 	}
-	code, ok := flags.ParseArgs(args, stdout, stderr, "-events at least 10000, -only moldau or flink", isValid)
+	const rules = "-events at least 10000, -only moldau or flink, -rate at least 10 and not for Flink, -seconds above 0"
+	code, ok := flags.ParseArgs(args, stdout, stderr, rules, isValid)
 	if !ok {
 		return code
 	}
 	if flags.Quick {
 		b.events = 50_000
+	}
+	if b.rate > 0 {
+		b.events = b.rate * *seconds
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -117,7 +130,7 @@ func (b *bench) libraries() (names []string) {
 func (b *bench) appPath(library string) string { return b.path(library + "-app") }
 
 func (b *bench) runsOnFlink(q nexmark.Query) bool {
-	return strings.Contains(b.flags.Only, flinkName) && hasFlinkQuery(q)
+	return b.rate == 0 && strings.Contains(b.flags.Only, flinkName) && hasFlinkQuery(q)
 }
 
 func (b *bench) run(ctx context.Context) (_ *result, err error) {
@@ -130,23 +143,22 @@ func (b *bench) run(ctx context.Context) (_ *result, err error) {
 	}
 	defer os.RemoveAll(b.dir)
 	defer b.stopBroker()
-	for _, step := range []func(context.Context) error{b.install, b.restartBroker, b.writeInput, b.loadAnswers} {
+	steps := []func(context.Context) error{b.install, b.restartBroker, b.writeSideInput}
+	if b.rate == 0 {
+		steps = append(steps, b.writeBacklog)
+	}
+	for _, step := range steps {
 		if err := step(ctx); err != nil {
 			return nil, err
 		}
 	}
-	r := &result{Events: b.events}
+	r := &result{Events: b.events, Rate: b.rate}
 	for _, q := range b.queries {
-		for _, library := range b.libraries() {
-			run := func(ctx context.Context, q nexmark.Query, id string) (jobUsage, error) {
-				return b.runApplication(ctx, library, q, id)
-			}
-			m, err := b.measureMedian(ctx, library, q, run)
-			if err != nil {
-				return nil, fmt.Errorf("%s on %s: %w", q.Name, library, err)
-			}
-			r.Runs = append(r.Runs, m)
+		medians, err := b.measureMedians(ctx, q, b.libraryContenders()...)
+		if err != nil {
+			return nil, err
 		}
+		r.Runs = append(r.Runs, medians...)
 		if b.runsOnFlink(q) {
 			m, err := b.measureFlink(ctx, q)
 			if err != nil {

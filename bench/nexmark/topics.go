@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"iter"
 	"os"
 	"os/exec"
 	"slices"
@@ -22,7 +23,7 @@ import (
 
 const (
 	partitions      = 4
-	eventsPerSecond = 2000 // of event time
+	eventsPerSecond = 2000 // of event time, in a backlog
 )
 
 func (b *bench) restartBroker(ctx context.Context) (err error) {
@@ -41,18 +42,51 @@ func (b *bench) stopBroker() {
 	}
 }
 
-// writeInput produces the events to all partitions in turn, as Nexmark does, and writes them to eventsFile.
-func (b *bench) writeInput(ctx context.Context) error {
-	fmt.Fprintf(b.progress, "writing %d events\n", b.events)
-	client, err := kgo.NewClient(kgo.SeedBrokers(b.broker.Address), kgo.RecordPartitioner(kgo.RoundRobinPartitioner()),
+// newProducer returns a client that writes to all partitions in turn, as Nexmark does.
+func (b *bench) newProducer() (*kgo.Client, error) {
+	return kgo.NewClient(kgo.SeedBrokers(b.broker.Address), kgo.RecordPartitioner(kgo.RoundRobinPartitioner()),
 		kgo.ProducerBatchCompression(kgo.NoCompression()))
+}
+
+// writeSideInput creates and fills the topic of the global table.
+func (b *bench) writeSideInput(ctx context.Context) error {
+	client, err := b.newProducer()
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	if err := createTopics(ctx, kadm.NewClient(client), nexmark.EventsTopic, nexmark.SideTopic); err != nil {
+	if err := createTopics(ctx, kadm.NewClient(client), nexmark.SideTopic); err != nil {
 		return err
 	}
+	var rows []*kgo.Record
+	for n := range nexmark.SideRows {
+		key, value := fmt.Append(nil, n), fmt.Append(nil, "v", n)
+		rows = append(rows, &kgo.Record{Topic: nexmark.SideTopic, Key: key, Value: value})
+	}
+	return client.ProduceSync(ctx, rows...).FirstErr()
+}
+
+// writeBacklog produces the events that all runs share, and loads their answers.
+func (b *bench) writeBacklog(ctx context.Context) error {
+	fmt.Fprintf(b.progress, "writing %d events\n", b.events)
+	if err := b.replaceTopic(ctx, nexmark.EventsTopic); err != nil {
+		return err
+	}
+	duration := time.Duration(b.events) * time.Second / eventsPerSecond
+	start := time.Now().Add(-duration).Truncate(24 * time.Hour).Add(-24 * time.Hour)
+	if err := b.writeEvents(ctx, nexmark.Generate(b.events, start, eventsPerSecond)); err != nil {
+		return err
+	}
+	return b.loadAnswers(ctx)
+}
+
+// writeEvents produces events, and writes them to eventsFile.
+func (b *bench) writeEvents(ctx context.Context, events iter.Seq[nexmark.Event]) error {
+	client, err := b.newProducer()
+	if err != nil {
+		return err
+	}
+	defer client.Close()
 	file, err := os.Create(b.path(eventsFile))
 	if err != nil {
 		return err
@@ -60,13 +94,7 @@ func (b *bench) writeInput(ctx context.Context) error {
 	defer file.Close()
 	lines := bufio.NewWriter(file)
 	produced := kgo.AbortingFirstErrPromise(client)
-	for n := range nexmark.SideRows {
-		row := &kgo.Record{Topic: nexmark.SideTopic, Key: fmt.Append(nil, n), Value: fmt.Append(nil, "v", n)}
-		client.Produce(ctx, row, produced.Promise())
-	}
-	duration := time.Duration(b.events) * time.Second / eventsPerSecond
-	start := time.Now().Add(-duration).Truncate(24 * time.Hour).Add(-24 * time.Hour)
-	for e := range nexmark.Generate(b.events, start, eventsPerSecond) {
+	for e := range events {
 		value, err := json.Marshal(e)
 		if err := cmp.Or(err, ctx.Err()); err != nil {
 			return err
@@ -75,6 +103,19 @@ func (b *bench) writeInput(ctx context.Context) error {
 		client.Produce(ctx, &kgo.Record{Topic: nexmark.EventsTopic, Value: value}, produced.Promise())
 	}
 	return errors.Join(produced.Err(), lines.Flush())
+}
+
+// replaceTopic creates an empty topic, and deletes any that has its name.
+func (b *bench) replaceTopic(ctx context.Context, topic string) error {
+	admin, err := kadm.NewOptClient(kgo.SeedBrokers(b.broker.Address))
+	if err != nil {
+		return err
+	}
+	defer admin.Close()
+	if _, err := admin.DeleteTopics(ctx, topic); err != nil { // a missing topic is an error only in the response
+		return err
+	}
+	return createTopics(ctx, admin, topic)
 }
 
 func createTopics(ctx context.Context, admin *kadm.Client, topics ...string) error {

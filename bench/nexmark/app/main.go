@@ -1,5 +1,5 @@
-// Command app runs one Nexmark query to the end of its input, with default settings. It then prints its
-// peak resident memory and its current anonymous memory, in bytes.
+// Command app runs one Nexmark query with default settings, to the end of its input or until a signal. It
+// then prints its peak resident memory and its current anonymous memory, in bytes.
 package main
 
 import (
@@ -9,7 +9,9 @@ import (
 	"log"
 	"log/slog"
 	"os"
+	"os/signal"
 	"runtime/pprof"
+	"syscall"
 
 	"github.com/moldau/moldau/examples/nexmark"
 	"github.com/moldau/moldau/internal/testkit/process"
@@ -17,7 +19,10 @@ import (
 	"github.com/moldau/moldau/streams/state/disk"
 )
 
-type options struct{ broker, query, id, stateDir, profile string }
+type options struct {
+	broker, query, id, stateDir, profile string
+	isLive                               bool
+}
 
 func main() {
 	var o options
@@ -26,6 +31,7 @@ func main() {
 	flag.StringVar(&o.id, "id", "nexmark", "the application ID, which is also the output topic")
 	flag.StringVar(&o.stateDir, "state", "", "directory for the state; memory if empty")
 	flag.StringVar(&o.profile, "cpuprofile", "", "file for a CPU profile")
+	flag.BoolVar(&o.isLive, "live", false, "run until SIGTERM instead of the end of the input")
 	flag.Parse()
 	if err := run(o); err != nil {
 		log.Fatal(err)
@@ -74,6 +80,11 @@ func run(o options) error {
 	app, err := streams.New(topology, config)
 	if err != nil {
 		return err
+	}
+	if o.isLive {
+		ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
+		defer stop()
+		return app.Run(ctx)
 	}
 	return app.RunToEnd(context.Background())
 }
