@@ -81,9 +81,10 @@ type Config struct {
 	// the engine after Run returns.
 	State state.Engine
 	// CommitInterval is the time between commits, which make results visible. A table emits one
-	// update per key and commit, and a full cache commits earlier. If it is 0, a worker commits as
-	// soon as it has processed all its input: at most every 10 ms, less often if commits are slow,
-	// and at least every 100 ms. While it catches up with a backlog, that interval grows to a second.
+	// update per key and commit, and a full cache commits earlier. If it is 0, a record after a quiet
+	// time is committed at once. Steady input is committed every 100 ms, or more often if results pass
+	// several repartition topics, so that they take less than 200 ms. While a worker catches up with a
+	// backlog, the interval grows to a second.
 	CommitInterval time.Duration
 	SessionTimeout time.Duration // group session timeout; default 10 s
 	DrainTimeout   time.Duration // limit for the final commit on shutdown; default 10 s

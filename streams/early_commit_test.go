@@ -22,7 +22,12 @@ type timedCluster struct {
 	commitTime time.Duration
 	fetchBytes int // per partition and response; 0 for no limit
 
-	commits, fetches atomic.Int64
+	commits, fetches, polls atomic.Int64
+}
+
+func (c *timedCluster) AllOffsets(ctx context.Context, group string) ([]cluster.Offset, error) {
+	c.polls.Add(1)
+	return c.Cluster.AllOffsets(ctx, group)
 }
 
 func (c *timedCluster) Fetch(
@@ -108,7 +113,7 @@ func TestLatencyThroughRepartitions(t *testing.T) {
 
 		var delays []int64
 		var next [2]moldau.Offset
-		s.sendFor(time.Second, func() {
+		collect := func() {
 			for p := range next {
 				results, end, err := s.cluster.Committed(moldau.TopicPartition{
 					Topic:     "out",
@@ -122,15 +127,36 @@ func TestLatencyThroughRepartitions(t *testing.T) {
 					delays = append(delays, time.Now().UnixMilli()-int64(r.Timestamp))
 				}
 			}
-		})
+		}
+		s.sendFor(time.Second, collect) // spends the saved commits
+		delays = nil
+		commits, fetches, polls := c.commits.Load(), c.fetches.Load(), c.polls.Load()
+		s.sendFor(time.Second, collect)
+		commits, fetches, polls = c.commits.Load()-commits, c.fetches.Load()-fetches, c.polls.Load()-polls
 		slices.Sort(delays)
-		t.Logf("latencies: %v ms", slices.Compact(slices.Clone(delays)))
-		if len(delays) < 150 || delays[len(delays)/2] > 100 {
-			t.Errorf("%d of 200 results have arrived, or their median latency is above 100 ms", len(delays))
+		t.Logf("%d commits, %d fetches, %d polls; latencies: %v ms",
+			commits, fetches, polls, slices.Compact(slices.Clone(delays)))
+		if len(delays) < 150 || delays[len(delays)/2] > 140 {
+			t.Errorf("%d of 200 results have arrived, or their median latency is above 140 ms", len(delays))
+		}
+		if commits > 90 || fetches > 200 || polls > 60 {
+			t.Errorf("a second of steady input took %d commits, %d fetches and %d polls", commits, fetches, polls)
+		}
+
+		time.Sleep(time.Second)
+		collect()
+		delays = nil
+		s.sendFor(time.Millisecond, collect)
+		for range 200 {
+			time.Sleep(time.Millisecond)
+			collect()
+		}
+		if len(delays) != 1 || delays[0] > 60 {
+			t.Errorf("a record after a quiet second took %v ms, want at most 60", delays)
 		}
 
 		time.Sleep(5 * time.Second)
-		commits, fetches := c.commits.Load(), c.fetches.Load()
+		commits, fetches = c.commits.Load(), c.fetches.Load()
 		time.Sleep(4 * time.Second)
 		commits, fetches = c.commits.Load()-commits, c.fetches.Load()-fetches
 		if commits > 0 || fetches > 6 {
@@ -149,8 +175,9 @@ func TestEarlyCommitRate(t *testing.T) {
 		backlog                 bool
 		least, most             int64 // commits in a second
 	}{
-		"fast brokers": {commitTime: 2 * time.Millisecond, minInterval: minCommitInterval, least: 80, most: 101},
-		"slow brokers": {commitTime: 20 * time.Millisecond, minInterval: minCommitInterval, least: 20, most: 28},
+		// Ten commits were saved up, and the timer of the interval may fire just as a commit ends.
+		"fast brokers": {commitTime: 2 * time.Millisecond, minInterval: minCommitInterval, least: 19, most: 31},
+		"slow brokers": {commitTime: 40 * time.Millisecond, minInterval: minCommitInterval, least: 12, most: 15},
 		"set interval": {commitTime: 2 * time.Millisecond, least: 9, most: 10},
 		"backlog": {
 			commitTime:  2 * time.Millisecond,
@@ -206,8 +233,35 @@ func TestCommitFollowsTheEndOfABacklog(t *testing.T) {
 		}
 		during := brokers.commits.Load()
 		s.sendFor(time.Second, func() {})
-		if after := brokers.commits.Load() - during; during > 6 || after < 80 {
+		if after := brokers.commits.Load() - during; during > 6 || after < 15 {
 			t.Errorf("%d commits during the backlog, and %d in the second after it", during, after)
 		}
 	})
+}
+
+func TestRepartitionDepth(t *testing.T) {
+	t.Parallel()
+	twice := func(b *Builder) GroupedStream[string, string] {
+		return GroupBy(stringSource(b, "in").Repartition(Named("first")), func(_, v string) string { return v })
+	}
+	minutes := Tumbling(time.Minute, Grace(0))
+	for name, c := range map[string]struct {
+		build func(*Builder)
+		want  int
+	}{
+		"copy":          {func(b *Builder) { stringSource(b, "in").To("out") }, 0},
+		"queried table": {func(b *Builder) { twice(b).Count(Materialized("counts")) }, 2},
+		"open windows":  {func(b *Builder) { CountWindows(twice(b), minutes).ToStream().To("out") }, 2},
+		"final windows": {func(b *Builder) { CountWindows(twice(b), minutes, EmitFinal()).ToStream().To("out") }, 0},
+	} {
+		b := NewBuilder()
+		c.build(b)
+		topology, err := b.Build()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := taskrunner.PlanOf(topology).RepartitionDepth; got != c.want {
+			t.Errorf("%s: the depth is %d, want %d", name, got, c.want)
+		}
+	}
 }

@@ -55,8 +55,8 @@ func TestLatencyWithFewRecordsPerPartition(t *testing.T) {
 		t.Skip("takes a second")
 	}
 	for name, c := range map[string]latencyCase{
-		"one worker":     {instances: 1, workers: 1, activePartitions: 4, maxMedian: 135},
-		"four workers":   {instances: 1, workers: 4, activePartitions: 4, maxMedian: 145},
+		"one worker":     {instances: 1, workers: 1, activePartitions: 4, maxMedian: 160},
+		"four workers":   {instances: 1, workers: 4, activePartitions: 4, maxMedian: 160},
 		"two instances":  {instances: 2, workers: 2, activePartitions: 4, maxMedian: 165},
 		"idle partition": {instances: 1, workers: 2, activePartitions: 3, maxMedian: 165},
 	} {

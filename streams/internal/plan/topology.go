@@ -73,6 +73,7 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 	plan := &taskrunner.Plan{}
 	plan.SortsInputs = graph.sortsInputs()
 	plan.InputTables = graph.inputTables()
+	plan.RepartitionDepth = graph.repartitionDepth()
 	plan.Outputs = graph.outputs
 	plan.ConcurrencyLimits = concurrencyLimits(t.Nodes)
 	plan.InconsistentJoins = graph.joinsOfOneSourceBeforeDecisions()

@@ -62,6 +62,7 @@ func (w *Worker) commit() error {
 		return nil
 	}
 	begun := w.instance.now()
+	w.early.spend(begun, w.instance.steadyPeriod)
 	w.postponePoll(begun)
 	if err := w.copyFutureRows(); err != nil {
 		return err

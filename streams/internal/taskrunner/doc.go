@@ -30,7 +30,7 @@
 //   - Reading input: fetcher, queue, input, latest_start, pattern*, partition_expansion.
 //   - Topics: topic (output), internal_topics, topic_config, topic_watch, copartition, key_check,
 //     purge, output_retention, unused_topics.
-//   - Commits: commit, commit_pacer, early_commit, backlog_commit, committed_state.
+//   - Commits: commit, commit_pacer, early_commit, steady_pace, backlog_commit, committed_state.
 //   - The metadata of committed offsets: offset_metadata, entry_prefix, metadata_budget, finding.
 //   - Stores: stores, restore, retention, unlogged_store, unused_stores, trimmed_changelog, refill,
 //     query.

@@ -14,6 +14,8 @@ import (
 //     half of the worker's time. Slow or loaded brokers thus get fewer of them, down to one per
 //     commit interval.
 //
+// Steady input gets fewer early commits still; see steady_pace.go.
+//
 // A worker whose records wait for other tasks alternates its early commits with the instance's polls.
 // A snapshot releases records only once its end offsets have been read. If the poll overlaps a
 // transaction, that takes another commit, at each repartition topic. Therefore:
@@ -30,6 +32,10 @@ type earlyCommits struct {
 	lastEnded time.Time     // when the last commit ended
 	// pollAfter is the earliest time of the next poll, or nil. The poller reads it.
 	pollAfter atomic.Pointer[time.Time]
+
+	// These limit the rate under steady input; see steady_pace.go.
+	savedAgainAt time.Time                   // when the worker will have savedCommitsMax again
+	preparation  atomic.Pointer[preparation] // of the next commit, or nil
 }
 
 // postponePoll makes the poller wait for a commit, if the worker alternates with it.
@@ -60,7 +66,7 @@ func (w *Worker) awaitsPoll() bool {
 
 // delayForCommits returns how long after since the workers' commits allow the next poll.
 func (i *Instance) delayForCommits(since time.Time) time.Duration {
-	var delay time.Duration
+	delay := i.pollDelay(since)
 	for _, w := range i.workers {
 		if after := w.early.pollAfter.Load(); after != nil {
 			delay = max(delay, after.Sub(since))
@@ -76,6 +82,9 @@ func (e *earlyCommits) observe(begun, ended time.Time, c *Config) {
 	// The next commit starts at least MinCommitInterval after this one did, and after a pause as
 	// long as an average commit.
 	e.notBefore = ended.Add(max(c.MinCommitInterval-took, e.cost))
+	if p := e.preparation.Load(); p != nil && p.end.After(e.notBefore) {
+		e.notBefore = p.end
+	}
 	e.lastEnded = ended
 	if e.pollAfter.Load() != nil {
 		// The brokers write the markers after they have responded. That is one replicated write,

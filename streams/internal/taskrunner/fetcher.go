@@ -44,8 +44,9 @@ type Fetcher struct {
 
 	mu struct {
 		sync.Mutex
-		queues []*queue
-		owners map[*queue]*Worker
+		queues      []*queue
+		owners      map[*queue]*Worker
+		inputQueues int64 // those that are not of repartition topics
 	}
 }
 
@@ -89,6 +90,9 @@ func (ft *Fetcher) add(q *queue, w *Worker) {
 	ft.mu.Lock()
 	ft.mu.queues = append(ft.mu.queues, q)
 	ft.mu.owners[q] = w
+	if !q.isInternal {
+		ft.mu.inputQueues++
+	}
 	ft.mu.Unlock()
 	ft.wake.Notify()
 }
@@ -97,6 +101,9 @@ func (ft *Fetcher) remove(q *queue) {
 	ft.mu.Lock()
 	defer ft.mu.Unlock()
 	ft.mu.queues = slices.DeleteFunc(ft.mu.queues, func(one *queue) bool { return one == q })
+	if ft.mu.owners[q] != nil && !q.isInternal { // a task that has failed to open has not added its queues
+		ft.mu.inputQueues--
+	}
 	delete(ft.mu.owners, q)
 }
 
@@ -128,7 +135,11 @@ func (ft *Fetcher) run(ctx context.Context) error {
 				request.wait = idleFetchWait
 			}
 			ft.setInFlight(request, true /* inFlight */)
+			delay := ft.fetchDelay(request)
 			senders.Go(func() {
+				if delay > 0 && sleep(ctx, delay) != nil {
+					return
+				}
 				ft.send(ctx, request)
 				select {
 				case responses <- request:
@@ -343,7 +354,7 @@ func (ft *Fetcher) handleFetch(ctx context.Context, q *queue, from cluster.Posit
 		return err
 	}
 	q.guard.isArmed = q.guard.feedsState // the position has proved valid, so it may no longer be reset
-	added, err := q.push(from, f)
+	added, err := q.push(from, f, ft.mayKeepResponses())
 	if added || len(f.Records) > 0 { // transaction markers advance the position too
 		ft.mu.Lock()
 		w := ft.mu.owners[q]
@@ -353,6 +364,14 @@ func (ft *Fetcher) handleFetch(ctx context.Context, q *queue, from cluster.Posit
 		}
 	}
 	return err
+}
+
+// mayKeepResponses reports whether a response for each partition of an input topic takes at most a quarter
+// of Config.CacheBytes.
+func (ft *Fetcher) mayKeepResponses() bool {
+	ft.mu.Lock()
+	defer ft.mu.Unlock()
+	return ft.mu.inputQueues*responseBytes <= ft.instance.config.CacheBytes/4
 }
 
 // errDeposedLeader means that a partition's records were read from a later leader than the one that

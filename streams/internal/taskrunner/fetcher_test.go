@@ -83,7 +83,7 @@ func TestResponseWithoutTopicIDDoesNotHideRecreation(t *testing.T) {
 	from := cluster.At(moldau.TopicPartition{Topic: "orders"}, 0)
 	q := newQueue(from.TopicPartition, TaskID{})
 	q.seek(from, ident.TopicID{1})
-	if _, err := q.push(from, &cluster.Fetched{TopicPartition: from.TopicPartition}); err != nil {
+	if _, err := q.push(from, &cluster.Fetched{TopicPartition: from.TopicPartition}, true); err != nil {
 		t.Fatal(err)
 	}
 	if !q.isRecreated(&cluster.Fetched{ID: ident.TopicID{2}}) {

@@ -112,6 +112,8 @@ type Instance struct {
 	config  Config
 	cluster cluster.Cluster
 	retrier cluster.Retrier
+	// steadyPeriod is the time between early commits under steady input, or 0.
+	steadyPeriod time.Duration
 
 	// These are set before the goroutines start.
 	ctx     context.Context // of the workers; it outlives the context of Run
@@ -190,6 +192,7 @@ func New(c cluster.Cluster, plan *Plan, config Config) *Instance {
 		reassigned:   env.NewSignal(),
 		loggedCounts: make(map[string]int32),
 	}
+	i.steadyPeriod = steadyPeriod(plan, &config)
 	i.group = i.newGroup()
 	i.fetcher = newFetcher(i)
 	i.stores = i.newStoreManager()

@@ -55,6 +55,7 @@ func (w *Worker) openTask(t *Task) error {
 				queue:      newQueue(p, t.ID),
 				codecs:     &t.worker.instance.codecs,
 			}
+			in.queue.isInternal = source.Internal
 			t.inputs = append(t.inputs, in)
 			t.seek(in, t.bounds[p])
 		}

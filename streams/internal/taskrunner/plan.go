@@ -31,6 +31,9 @@ type Plan struct {
 	AdaptFailureHandler func(any) func(Failure) FailureAction
 	// InputTables has the stored tables that follow an input topic.
 	InputTables []InputTable
+	// RepartitionDepth is the highest number of repartition topics that a record passes on its way to a
+	// result. It leaves out the results that wait for their windows to close.
+	RepartitionDepth int
 }
 
 // InputTable is a table whose rows each derive from one record of an input topic.

@@ -18,13 +18,22 @@ import (
 // with empty queues are fetched.
 const maxReadAheadBytes = 2 << 20
 
+// A batch that is not copied keeps its whole fetch response in memory while its partition waits. It is
+// therefore copied unless its partition had a good part of that response, and the instance has so few
+// partitions of input topics that each can keep a response; see Fetcher.mayKeepResponses.
+const (
+	responseBytes  = 2 << 20 // the usual limit
+	minSharedBytes = responseBytes / 16
+)
+
 // queue holds the fetched but unprocessed batches of one partition. The fetcher fills it and a
 // worker drains it, a batch at a time, so the lock is cheap.
 type queue struct {
 	moldau.TopicPartition
-	task      TaskID
-	isSorted  bool // the partition has a sorter
-	notesGaps bool // the partition has a tombstoneGuard
+	task       TaskID
+	isSorted   bool // the partition has a sorter
+	isInternal bool // it is of a repartition topic, whose lanes may keep a few records of each response
+	notesGaps  bool // the partition has a tombstoneGuard
 	// The task's committed offset and partition time, for metrics.
 	committed, time atomic.Int64
 	waited          atomic.Int64 // nanoseconds for which the task has been waiting for this partition
@@ -151,9 +160,11 @@ func (q *queue) pop() (record.Batch, cluster.Position) {
 	return b.Batch, b.from
 }
 
-// push queues the batches that were fetched from a position and reports whether there were any.
-func (q *queue) push(from cluster.Position, f *cluster.Fetched) (bool, error) {
+// push queues the batches that were fetched from a position and reports whether there were any. With
+// mayKeepResponse, it need not copy them.
+func (q *queue) push(from cluster.Position, f *cluster.Fetched, mayKeepResponse bool) (bool, error) {
 	batches, next, err := f.CommittedBatches(from)
+	isShared := mayKeepResponse && !q.isInternal && len(f.Records) >= minSharedBytes
 	hasGap := q.notesGaps && f.IsCompacted(from.Offset, next.Offset)
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -166,8 +177,11 @@ func (q *queue) push(from cluster.Position, f *cluster.Fetched) (bool, error) {
 	}
 	q.mu.end = f.LastStable
 	q.mu.hasGap = q.mu.hasGap || hasGap
-	for _, b := range batches { // copy, so that one batch does not pin the whole response
-		q.mu.batches = append(q.mu.batches, queuedBatch{slices.Clone(b), from})
+	for _, b := range batches {
+		if !isShared {
+			b = slices.Clone(b)
+		}
+		q.mu.batches = append(q.mu.batches, queuedBatch{b, from})
 		q.mu.bytes += len(b)
 	}
 	return len(batches) > 0, err
