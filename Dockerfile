@@ -1,6 +1,6 @@
 # docker build --pull -t moldau .
 # The tag of Go names no patch, so --pull builds with the newest one and its security fixes.
-FROM --platform=$BUILDPLATFORM golang:1.26 AS build
+FROM --platform=$BUILDPLATFORM golang:1.27 AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download && go install github.com/google/go-licenses/v2@v2.0.1

@@ -12,8 +12,7 @@ CHAOS_TIME     ?= 1h
 ENDURANCE_TIME ?= 2h
 
 # golangci-lint is built from source on first use and kept in the user's cache directory.
-# .ci/run installs the same version prebuilt.
-GOLANGCI_VERSION := v2.12.2
+GOLANGCI_VERSION := v2.16.0
 GOLANGCI_DIR     := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/moldau/golangci-lint-$(GOLANGCI_VERSION)
 GOLANGCI         := $(GOLANGCI_DIR)/golangci-lint
 

@@ -20,9 +20,8 @@
 //
 // A [Builder] assembles operators into a [Topology], and an [App] runs it. [Stream], [Table] and
 // [GlobalTable] correspond to KStream, KTable and GlobalKTable. Operators that preserve the key and
-// value types are methods. The others are functions, because generic methods need Go 1.27 and the
-// library supports Go 1.26. Each operator takes its own type of option, such as [SourceOption],
-// whose documentation lists them.
+// value types are methods. The others are functions. Each operator takes its own type of option,
+// such as [SourceOption], whose documentation lists them.
 //
 // [Process] adds a custom [Processor], which can use state stores and timers. Package
 // streamtest runs a topology without a broker, and package moldautest starts brokers in a test. The

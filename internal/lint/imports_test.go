@@ -509,12 +509,6 @@ var importRules = []importRule{
 		reason:  "proto/record compresses batches, store/remote the chunks of objects, and produce unpacks files",
 	},
 	{
-		imports: "github.com/go-json-experiment/json",
-		onlyIn: "iceberg internal/connector/postgres internal/client/recordjson internal/kit/jsonvalue " +
-			"internal/web/restproxy",
-		reason: "the clients that convert records need strict and fast JSON; Go 1.27 has this as encoding/json/v2",
-	},
-	{
 		imports: "github.com/goccy/go-json",
 		onlyIn:  "streams/serde",
 		reason:  "it relies on unsafe code, which is worth it only where JSON is most of the work",

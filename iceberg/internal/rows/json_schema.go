@@ -3,11 +3,10 @@ package rows
 import (
 	"cmp"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"maps"
 	"slices"
 	"strings"
-
-	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/moldau/moldau/streams/serde/registry"
 )

@@ -3,12 +3,12 @@ package rows
 import (
 	"bytes"
 	"cmp"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"io"
 
 	"github.com/apache/iceberg-go"
-	"github.com/go-json-experiment/json/jsontext"
 )
 
 // parser reads JSON with the types of a table's columns. The source of a value is its type in the

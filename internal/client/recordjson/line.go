@@ -2,9 +2,8 @@ package recordjson
 
 import (
 	"encoding/base64"
+	"encoding/json/jsontext"
 	"strconv"
-
-	"github.com/go-json-experiment/json/jsontext"
 )
 
 // AppendLine appends the JSON form of r and a newline to dst.

@@ -3,11 +3,10 @@ package recordjson
 import (
 	"bytes"
 	"encoding/hex"
+	"encoding/json/jsontext"
 	"slices"
 	"strings"
 	"sync"
-
-	"github.com/go-json-experiment/json/jsontext"
 )
 
 // search looks for a text in the key, the value and the headers of records, ignoring case. It sees JSON

@@ -3,11 +3,10 @@ package jsonvalue
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"maps"
 	"slices"
-
-	"github.com/go-json-experiment/json/jsontext"
 )
 
 // ErrRepeatedName is explained at Edit.

@@ -8,12 +8,11 @@ package jsonvalue
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"io"
 	"sync"
 	"unicode/utf8"
-
-	"github.com/go-json-experiment/json/jsontext"
 )
 
 // ErrNotUTF8 rejects text in another encoding. encoding/json would silently replace its letters.

@@ -2,11 +2,10 @@ package jsonvalue
 
 import (
 	"bytes"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"io"
-
-	"github.com/go-json-experiment/json/jsontext"
 )
 
 // ErrTooLong means that a value exceeds the limit of a Splitter.

@@ -2,11 +2,10 @@ package restproxy
 
 import (
 	"context"
+	"encoding/json/jsontext"
 	"net/http"
 	"strings"
 	"time"
-
-	"github.com/go-json-experiment/json/jsontext"
 )
 
 // v3Record is a record to produce in v3 of Confluent's REST Proxy API.

@@ -3,12 +3,11 @@ package csvrows
 import (
 	"cmp"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"strings"
 	"time"
-
-	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/moldau/moldau/internal/kit/timetext"
 )

@@ -1,5 +1,5 @@
 module start
 
-go 1.26
+go 1.27
 
 require github.com/testcontainers/testcontainers-go/modules/kafka v0.40.0
