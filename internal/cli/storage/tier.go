@@ -190,6 +190,7 @@ func readBucket(
 		f.KMSKey = configured.KMSKey
 		f.StorageClass = configured.StorageClass
 	}
+	f.Patience = objectstore.CommandPatience
 	store, err := objectstore.Open(env.Real(), f.URL, f.Options)
 	if err != nil {
 		return nil, nil, err

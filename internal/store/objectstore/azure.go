@@ -154,22 +154,12 @@ func convertAzureError(err error) error {
 	if !ok {
 		return err
 	}
-	r := &rejection{status: response.StatusCode, detail: response.ErrorCode}
-	switch response.ErrorCode {
-	case "BlobNotFound":
-		r.kind = ErrNotFound
-	case "CannotVerifyCopySource":
+	r := &rejection{status: response.StatusCode, code: response.ErrorCode, detail: response.ErrorCode}
+	switch r.code {
+	case "CannotVerifyCopySource": // it has the status of the source
 		if r.status == http.StatusNotFound {
 			r.kind = ErrNotFound
 		}
-	case "ContainerNotFound", "ContainerBeingDeleted":
-		r.kind = ErrNoBucket
-	case "BlobAlreadyExists", "ConditionNotMet":
-		r.kind = ErrExists
-	case "AuthenticationFailed", "InvalidAuthenticationInfo", "KeyBasedAuthenticationNotPermitted":
-		r.kind = ErrCredentials
-	case "BlobArchived", "BlobBeingRehydrated", "PendingCopyOperation":
-		r.kind = ErrUnavailable
 	case "":
 		r.detail = http.StatusText(r.status)
 		if r.status == http.StatusNotFound || r.status == http.StatusBadRequest {

@@ -21,7 +21,7 @@ type Bucket interface {
 }
 
 // requestAttempts is how often a request is sent before its temporary failure is returned. The
-// attempts are less than a second apart; the caller handles longer outages.
+// attempts are less than a second apart; WithPatience or the caller handles longer outages.
 const requestAttempts = 3
 
 var errUnconfirmed = errors.New("the response does not confirm the content of the object")

@@ -18,6 +18,8 @@ const (
 	staticRefreshInterval = time.Minute
 	// refreshBackoff is the pause after a failed refresh of credentials that are still valid.
 	refreshBackoff = 30 * time.Second
+	// refreshWaitMax is how long a request waits for a refresh of credentials that are still valid.
+	refreshWaitMax = 500 * time.Millisecond
 )
 
 // credentialCache refreshes credentials after half of their lifetime, and keeps them if that fails.
@@ -42,23 +44,47 @@ func (c *cachedCredentials[T]) isValid(now time.Time) bool {
 	return c != nil && (c.expiry.IsZero() || now.Before(c.expiry))
 }
 
+func (c *cachedCredentials[T]) isFresh(now time.Time) bool {
+	return c.isValid(now) && now.Before(c.refreshAt)
+}
+
 func newCredentialCache[T any](clock env.Clock, fetch fetchFunc[T]) *credentialCache[T] {
 	return &credentialCache[T]{clock: clock, fetch: fetch, refreshing: semaphore.NewWeighted(1)}
 }
 
-// get waits for the refresh of another caller only if there are no valid credentials.
+// get waits for a slow refresh only if there are no valid credentials. It must not rely on other
+// callers passing it, because minio-go holds a lock during the call.
 func (c *credentialCache[T]) get(ctx context.Context) (value T, err error) {
-	if !c.refreshing.TryAcquire(1) {
-		if old := c.current.Load(); old.isValid(c.clock.Now()) {
-			return old.value, nil
-		}
+	old := c.current.Load()
+	now := c.clock.Now()
+	if !old.isValid(now.Add(refreshWaitMax)) {
 		if err := c.refreshing.Acquire(ctx, 1); err != nil {
 			return value, err
 		}
+		defer c.refreshing.Release(1)
+		return c.refresh(ctx)
 	}
-	defer c.refreshing.Release(1)
+	if !old.isFresh(now) && c.refreshing.TryAcquire(1) {
+		c.refreshOnTimer(ctx)
+	}
+	return c.current.Load().value, nil
+}
+
+// refreshOnTimer waits for refreshWaitMax at most. Nobody waits for the rest of the refresh: it changes
+// only the cache, and the timeouts of its login service end it.
+func (c *credentialCache[T]) refreshOnTimer(ctx context.Context) {
+	waiting, endWait := context.WithCancel(ctx)
+	c.clock.AfterFunc(0, func() {
+		defer endWait()
+		defer c.refreshing.Release(1)
+		_, _ = c.refresh(context.WithoutCancel(ctx)) // get tries again if the credentials have expired
+	})
+	_ = env.Sleep(waiting, c.clock, refreshWaitMax)
+}
+
+func (c *credentialCache[T]) refresh(ctx context.Context) (T, error) {
 	old := c.current.Load()
-	if now := c.clock.Now(); old.isValid(now) && now.Before(old.refreshAt) {
+	if old.isFresh(c.clock.Now()) { // another refresh has just ended
 		return old.value, nil
 	}
 	value, expiry, err := c.fetch(ctx)

@@ -93,10 +93,18 @@ func (s *googleService) send(request *http.Request) (*http.Response, error) {
 	if err != nil || response.StatusCode < http.StatusMultipleChoices {
 		return response, err
 	}
-	var body struct{ Error struct{ Message string } }
+	var body struct {
+		Error struct {
+			Message string
+			Errors  []struct{ Reason string }
+		}
+	}
 	_ = readJSON(response, &body) // the errors of downloads and of proxies are not JSON
 	r := &rejection{status: response.StatusCode}
 	r.detail = cmp.Or(body.Error.Message, http.StatusText(r.status))
+	if len(body.Error.Errors) > 0 {
+		r.code = body.Error.Errors[0].Reason
+	}
 	switch {
 	case r.status == http.StatusNotFound, strings.HasPrefix(r.detail, "Invalid bucket name"):
 		r.kind = ErrNoBucket

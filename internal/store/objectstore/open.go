@@ -38,6 +38,9 @@ func OpenBucket(e env.Env, location Location, options Options) (b Bucket, err er
 	if err != nil {
 		return nil, err
 	}
+	if options.Patience > 0 {
+		b = WithPatience(b, e.Clock, options.Patience)
+	}
 	return b, nil
 }
 

@@ -27,6 +27,9 @@ const (
 	// deniedPutAttempts and deniedPutBackoff apply to a Put that the server denies.
 	deniedPutAttempts = 5
 	deniedPutBackoff  = 50 * time.Millisecond
+
+	// amazonEndpoint stands for the host of the bucket's region.
+	amazonEndpoint = "s3.amazonaws.com"
 )
 
 // S3 is a Bucket in Amazon S3 or a compatible server.
@@ -71,18 +74,21 @@ func OpenS3(e env.Env, location Location, options Options) (*S3, error) {
 		return nil, err
 	}
 	provider := newAWSCredentials(e.Clock, options)
+	region := cmp.Or(options.Region, s3utils.GetRegionFromURL(*endpoint),
+		os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION"))
 	// stallTransport fails a request that makes no progress for the timeout.
 	client, err := minio.NewCore(endpoint.Host, &minio.Options{
 		Creds:        credentials.New(provider),
 		Secure:       endpoint.Scheme == "https",
 		Transport:    &stallTransport{next: transport, clock: e.Clock, timeout: timeout},
 		BucketLookup: lookup,
-		Region:       cmp.Or(options.Region, os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION")),
+		Region:       region,
 		MaxRetries:   requestAttempts,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("invalid S3 endpoint %s: %w", endpoint, err)
 	}
+	chooseAmazonHost(client.Client, endpoint, location.Bucket)
 	return &S3{
 		client:       *client,
 		clock:        e.Clock,
@@ -94,9 +100,24 @@ func OpenS3(e env.Env, location Location, options Options) (*S3, error) {
 	}, nil
 }
 
+// chooseAmazonHost keeps minio-go from replacing Amazon's hosts by their dual-stack names, which bypass
+// the private DNS of a VPC endpoint (minio/minio-go issue 1972). It has no effect on other servers.
+func chooseAmazonHost(client *minio.Client, endpoint *url.URL, bucket string) {
+	if endpoint.Hostname() == amazonEndpoint {
+		client.SetS3EnableDualstack(strings.EqualFold(os.Getenv("AWS_USE_DUALSTACK_ENDPOINT"), "true"))
+		return
+	}
+	client.SetS3EnableDualstack(strings.Contains(endpoint.Host, ".dualstack."))
+	// Only this option sets a host that the library does not know, such as that of a new region. It
+	// rejects names with a dot, and directory buckets have a host for each zone.
+	if !strings.Contains(bucket, ".") && !s3utils.IsS3ExpressBucket(bucket) {
+		client.SetS3TransferAccelerate(endpoint.Host)
+	}
+}
+
 // S3Endpoint returns the endpoint that applies with a value of Options.Endpoint, which may be empty.
 func S3Endpoint(configured string) string {
-	return cmp.Or(configured, os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL"), "s3.amazonaws.com")
+	return cmp.Or(configured, os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL"), amazonEndpoint)
 }
 
 // parseEndpoint parses "[SCHEME://]HOST[:PORT]". The default scheme is https.

@@ -7,9 +7,12 @@ import (
 	"net/http/httptest"
 	"os"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
 
 	"github.com/moldau/moldau/internal/kit/env"
 )
@@ -146,6 +149,30 @@ func TestCredentialRefresh(t *testing.T) {
 			if got != step.want {
 				t.Errorf("step %d: got %d, %v; want %d", i, got, err, step.want)
 			}
+		}
+	})
+}
+
+func TestHungLoginDelaysNoRequestsWithValidCredentials(t *testing.T) {
+	withServer(t, staticKeys, serveContent, func(t *testing.T, s *S3, _ *pipeNet) {
+		const hang = 20 * time.Second
+		var fetches atomic.Int64
+		s.credentials.cache.fetch = func(context.Context) (aws.Credentials, time.Time, error) {
+			if fetches.Add(1) > 1 {
+				time.Sleep(hang)
+			}
+			return aws.Credentials{AccessKeyID: "key", SecretAccessKey: "s"}, time.Now().Add(2 * time.Minute), nil
+		}
+		var waited time.Duration
+		for range 130 { // beyond the end of the first credentials
+			start := time.Now()
+			_, err := s.Stat(t.Context(), "key")
+			expectError(t, err, nil)
+			waited += time.Since(start)
+			time.Sleep(time.Second)
+		}
+		if waited > refreshWaitMax || fetches.Load() != 2 {
+			t.Errorf("the requests waited %v for %d logins", waited, fetches.Load())
 		}
 	})
 }

@@ -43,7 +43,7 @@ func (s *S3) classify(ctx context.Context, action string, err error) error {
 	case errors.As(err, &syntax), errors.As(err, &element):
 		return fmt.Errorf("%w: %s is not an S3 server: %v", ErrEndpoint, endpoint, err)
 	}
-	return fmt.Errorf("%w: request to %s failed: %v", ErrUnavailable, endpoint, err)
+	return requestFailure(endpoint.String(), err)
 }
 
 // classifyWrite is classify for a request that creates an object.
@@ -80,39 +80,21 @@ func (s *S3) describe(r minio.ErrorResponse) string {
 	return fmt.Sprintf("%s responded %s (%.200s)", s.client.EndpointURL(), r.Code, message)
 }
 
-func (s *S3) classifyResponse(action string, r minio.ErrorResponse) error {
-	endpoint := s.client.EndpointURL()
-	detail := s.describe(r)
-	switch r.Code {
-	case "NoSuchKey":
-		return ErrNotFound
-	case "PreconditionFailed":
-		return ErrExists
-	case "NoSuchBucket":
-		return fmt.Errorf("%w: %s has no bucket %q; create it or correct the URL", ErrNoBucket, endpoint, s.Bucket)
-	case "InvalidAccessKeyId", "SignatureDoesNotMatch", "InvalidToken", "InvalidTokenId", "ExpiredToken":
-		return fmt.Errorf("%w: %s; correct the access key and the secret key from %s",
-			ErrCredentials, detail, s.credentials.source())
-	case "InvalidObjectState":
-		return fmt.Errorf("%w: %s; the object has been archived: restore it, and remove the lifecycle rule",
-			ErrUnavailable, detail)
-	case "RequestTimeTooSkewed":
-		return fmt.Errorf("%w: %s; correct the clock of this machine", ErrUnavailable, detail)
-	case "PermanentRedirect", "AuthorizationHeaderMalformed", "InvalidRegion", "IllegalLocationConstraintException":
-		return fmt.Errorf("%w: %s; set the region to that of the bucket %s", ErrEndpoint, detail, r.Region)
-	}
-	switch status := r.StatusCode; {
-	case status == http.StatusRequestedRangeNotSatisfiable:
-		return ErrRange
-	case status == http.StatusUnauthorized:
-		return fmt.Errorf("%w: %s; correct the credentials from %s", ErrCredentials, detail, s.credentials.source())
-	case status == http.StatusForbidden:
-		return fmt.Errorf("%w: %s; allow %s on the bucket for the credentials from %s",
-			ErrPermission, detail, action, s.credentials.source())
-	case isTemporaryStatus(status), r.Code == "RequestTimeout":
-		return fmt.Errorf("%w: %s", ErrUnavailable, detail)
-	case strings.HasPrefix(r.Code, fmt.Sprint(status)): // the body was not an S3 error
+func (s *S3) classifyResponse(action string, response minio.ErrorResponse) error {
+	r := &rejection{status: response.StatusCode, code: response.Code}
+	detail := s.describe(response)
+	kind := r.meaning().kind
+	if isS3Error := !strings.HasPrefix(r.code, fmt.Sprint(r.status)); kind == nil && !isS3Error {
 		return fmt.Errorf("%w: %s; use the scheme, host and port of the S3 API", ErrEndpoint, detail)
 	}
-	return errors.New(detail)
+	if kind == ErrEndpoint && response.Region != "" {
+		detail += " for a bucket in " + response.Region
+	}
+	source := s.credentials.source()
+	return r.explain(detail, remedies{
+		host:        s.client.EndpointURL().String(),
+		bucket:      fmt.Sprintf("bucket %q", s.Bucket),
+		credentials: "correct the access key and the secret key from " + source,
+		permission:  fmt.Sprintf("allow %s on the bucket for the credentials from %s", action, source),
+	})
 }

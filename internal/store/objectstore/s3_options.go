@@ -13,13 +13,13 @@ import (
 )
 
 // Options select the service for an s3:// URL, and how objects are written to it. The other
-// clouds take Timeout and Credentials, and Endpoint only with Credentials.
+// clouds take Timeout, Patience and Credentials, and Endpoint only with Credentials.
 type Options struct {
 	// Endpoint is the URL of an S3 server, such as "https://s3.example.com:9000". The default is
 	// $AWS_ENDPOINT_URL_S3, $AWS_ENDPOINT_URL or Amazon S3.
 	Endpoint string
-	// Region is the region of the bucket. The default is $AWS_REGION or $AWS_DEFAULT_REGION. Without
-	// any, the store asks the server.
+	// Region is the region of the bucket. The default is the one in the name of Endpoint, $AWS_REGION
+	// or $AWS_DEFAULT_REGION. Without any, the store asks the server.
 	Region string
 	// AddressingStyle puts the bucket in the "path" or in the host name ("virtual"). The default,
 	// "auto", uses the host name for the services of Amazon, Google and Alibaba.
@@ -27,6 +27,9 @@ type Options struct {
 	// Timeout ends a request during which the server neither accepts nor sends a byte. Writes get
 	// more time after earlier ones have timed out. The default is 20 seconds.
 	Timeout time.Duration
+	// Patience is how long a request to a bucket is repeated while the server is unavailable; see
+	// WithPatience. Without it, a request gets three attempts in about a second.
+	Patience time.Duration
 	// Credentials replace those of the environment, unless they are empty.
 	Credentials Credentials
 

@@ -6,8 +6,10 @@
 // elsewhere. An object is written with a single request. A failed write therefore leaves either the
 // whole object or nothing, and there are no incomplete multipart uploads to collect.
 //
-// Errors tell a missing object (ErrNotFound) from a wrong configuration (IsConfigError) and from an
-// outage (ErrUnavailable). Package memstore has an in-memory Store that injects faults.
+// Errors tell a missing object (ErrNotFound) from an outage (ErrUnavailable), from the state of one
+// object (ErrArchived, ErrLocked), and from a missing feature or a wrong configuration
+// (IsConfigError). One table assigns them to the responses of all clouds; see meanings. Package
+// memstore has an in-memory Store that injects faults.
 package objectstore
 
 import (
@@ -79,6 +81,13 @@ var (
 	// ErrUnavailable means that the store did not respond or reported a temporary failure.
 	ErrUnavailable = errors.New("object store is unavailable")
 
+	// ErrArchived means that this object cannot be read until an operator restores it.
+	ErrArchived = errors.New("object is archived")
+	// ErrLocked means that this object cannot be replaced or deleted now.
+	ErrLocked = errors.New("object is locked")
+
+	// ErrUnsupported means that the server lacks a feature that the request needs.
+	ErrUnsupported = errors.New("not supported by the server")
 	// ErrCredentials means that there are no credentials, or that the server rejects them.
 	ErrCredentials = errors.New("invalid credentials")
 	// ErrNoBucket means that the bucket or the root directory does not exist.
@@ -94,8 +103,14 @@ var (
 // IsConfigError reports whether err persists until an operator changes the configuration of the
 // broker or of the store.
 func IsConfigError(err error) bool {
-	return errors.Is(err, ErrCredentials) || errors.Is(err, ErrNoBucket) ||
+	return errors.Is(err, ErrCredentials) || errors.Is(err, ErrNoBucket) || errors.Is(err, ErrUnsupported) ||
 		errors.Is(err, ErrPermission) || errors.Is(err, ErrEndpoint) || errors.Is(err, ErrWriteOptions)
+}
+
+// IsRefused reports whether err is one of the ways in which a working store refuses to replace or
+// delete an object.
+func IsRefused(err error) bool {
+	return errors.Is(err, ErrLocked) || errors.Is(err, ErrPermission) || errors.Is(err, ErrUnsupported)
 }
 
 // PutBytes stores data as the object key.
