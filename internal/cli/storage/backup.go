@@ -280,13 +280,27 @@ func corruptPartitionsError(m *backup.Manifest, hint string) error {
 // listedBackup is one row of `backup list`.
 type listedBackup struct {
 	ID         string    `json:"id"`
-	Created    time.Time `json:"created"`
+	Created    time.Time `json:"created,omitzero"`
 	ClusterID  string    `json:"clusterId"`
 	Brokers    []int32   `json:"brokers"`
 	Partitions int       `json:"partitions"`
 	Missing    int       `json:"missing"`
 	Corrupt    int       `json:"corrupt"`
 	Bytes      int64     `json:"bytes"`
+	// If the manifest is archived too, only the ID is known.
+	Archived bool `json:"archived,omitzero"`
+}
+
+func (b listedBackup) row() []string {
+	if b.Created.IsZero() {
+		return []string{b.ID, "-", "-", "-", "-", "-", "-", "archived"}
+	}
+	size := command.FormatBytes(float64(b.Bytes))
+	if b.Archived {
+		size += ", archived"
+	}
+	return []string{b.ID, b.Created.Format(time.RFC3339), b.ClusterID, formatNodeIDs(b.Brokers),
+		strconv.Itoa(b.Partitions), strconv.Itoa(b.Missing), strconv.Itoa(b.Corrupt), size}
 }
 
 func newBackupList(c *command.CLI) *cobra.Command {
@@ -305,6 +319,10 @@ func newBackupList(c *command.CLI) *cobra.Command {
 		var manifestErrs []error
 		for _, id := range ids {
 			m, err := backup.ReadManifest(cmd.Context(), repo, id)
+			if errors.Is(err, objectstore.ErrArchived) {
+				list = append(list, listedBackup{ID: id, Brokers: []int32{}, Archived: true})
+				continue
+			}
 			if err != nil {
 				manifestErrs = append(manifestErrs, err)
 				continue
@@ -318,15 +336,13 @@ func newBackupList(c *command.CLI) *cobra.Command {
 				Missing:    len(m.Missing),
 				Corrupt:    len(m.CorruptPartitions()),
 				Bytes:      m.Bytes(),
+				Archived:   backup.IsArchived(cmd.Context(), repo, m),
 			})
 		}
 		err = c.Print(list, func(w io.Writer) {
 			var rows [][]string
 			for _, b := range list {
-				rows = append(rows,
-					[]string{b.ID, b.Created.Format(time.RFC3339), b.ClusterID, formatNodeIDs(b.Brokers),
-						strconv.Itoa(b.Partitions), strconv.Itoa(b.Missing), strconv.Itoa(b.Corrupt),
-						command.FormatBytes(float64(b.Bytes))})
+				rows = append(rows, b.row())
 			}
 			command.WriteTable(w, []string{
 				"BACKUP", "CREATED", "CLUSTER", "BROKERS", "PARTITIONS", "MISSING", "CORRUPT", "BYTES",

@@ -7,18 +7,10 @@ import (
 	"io"
 	"io/fs"
 	"path"
-	"slices"
 	"strings"
-	"time"
 
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/store/objectstore"
-)
-
-const (
-	// outageTimeout is how long the transfer of a file is retried while the store is unavailable.
-	outageTimeout = time.Minute
-	outageBackoff = 2 * time.Second
 )
 
 // bucket is a Repository in a bucket, with one object per file. Each backup is a folder that is
@@ -27,20 +19,14 @@ const (
 // A bucket has no locks and no renames. A backup is finished once its manifest exists. Until then a
 // marker object reserves its ID, and distinguishes this draft from a backup that has lost its
 // manifest. Backups share no objects, so several may be written at once, and an operator or a
-// lifecycle rule can delete any of them.
+// lifecycle rule can delete any of them. No object is overwritten, and no deletion must succeed, so
+// the bucket may have a retention policy.
 type bucket struct {
 	env       env.Env
-	store     bucketStore
-	url       string // without a final slash
-	tempDir   string // holds each file until it is uploaded
-	tempBytes int64  // limits the files in tempDir together, unless there is only one
-}
-
-// bucketStore is the part of objectstore.Bucket that backups use.
-type bucketStore interface {
-	objectstore.Store
-	Copy(ctx context.Context, from, to string) error
-	Folders(ctx context.Context) ([]string, error)
+	store     objectstore.Bucket // it outlasts short outages
+	url       string             // without a final slash
+	tempDir   string             // holds each file until it is uploaded
+	tempBytes int64              // limits the files in tempDir together, unless there is only one
 }
 
 func (b *bucket) Path(name string) string { return strings.TrimSuffix(b.url+"/"+name, "/") }
@@ -74,11 +60,20 @@ func (b *bucket) list(ctx context.Context) (ids []string, err error) {
 }
 
 func (b *bucket) hasManifest(ctx context.Context, id string) (bool, error) {
-	_, err := b.store.Stat(ctx, path.Join(id, manifestName))
-	if errors.Is(err, objectstore.ErrNotFound) {
+	key := path.Join(id, manifestName)
+	_, err := b.store.Stat(ctx, key)
+	switch {
+	case errors.Is(err, objectstore.ErrNotFound):
 		return false, nil
+	case err == nil, errors.Is(err, objectstore.ErrArchived):
+		return true, nil
+	case errors.Is(err, objectstore.ErrUnavailable):
+		return false, err
 	}
-	return err == nil, err
+	// Only this backup may be unreadable, as after the deletion of its KMS key. A listing needs no key.
+	sizes, err := b.sizes(ctx, id+"/")
+	_, exists := sizes[key]
+	return exists, err
 }
 
 // hasLostManifest reports whether a backup without a manifest has files and is not a draft.
@@ -125,10 +120,10 @@ func (b *bucket) sizes(ctx context.Context, prefix string) (map[string]int64, er
 	return sizes, nil
 }
 
-// deleteAll deletes the objects below prefix, except those whose key is prefix and a name in keep.
-func (b *bucket) deleteAll(ctx context.Context, prefix string, keep ...string) error {
+// deleteAll deletes the objects below prefix.
+func (b *bucket) deleteAll(ctx context.Context, prefix string) error {
 	for object, err := range b.store.List(ctx, prefix) {
-		if err == nil && !slices.Contains(keep, strings.TrimPrefix(object.Key, prefix)) {
+		if err == nil {
 			err = b.store.Delete(ctx, object.Key)
 		}
 		if err != nil {
@@ -144,70 +139,13 @@ func (b *bucket) prepare(ctx context.Context, _ []string) (release func(), err e
 	return func() {}, err
 }
 
-func (b *bucket) open(ctx context.Context, name string) (io.ReadCloser, int64, error) {
-	r := &objectReader{ctx: ctx, bucket: b, key: name}
-	err := b.retry(ctx, func() (err error) {
-		r.size, err = b.store.Stat(ctx, name)
-		return err
-	})
+func (b *bucket) open(ctx context.Context, name string) (r io.ReadCloser, size int64, err error) {
+	size, err = b.store.Stat(ctx, name)
+	if err == nil {
+		r, err = b.store.Get(ctx, name, 0 /* offset */, size)
+	}
 	if errors.Is(err, objectstore.ErrNotFound) {
 		err = fmt.Errorf("%s: %w", b.Path(name), fs.ErrNotExist)
 	}
-	if err != nil {
-		return nil, 0, err
-	}
-	return r, r.size, nil
-}
-
-// retry repeats request while the store is unavailable, for outageTimeout after its first failure.
-func (b *bucket) retry(ctx context.Context, request func() error) error {
-	err := request()
-	end := b.env.Clock.Now().Add(outageTimeout)
-	for errors.Is(err, objectstore.ErrUnavailable) && b.env.Clock.Now().Before(end) {
-		if err := env.Sleep(ctx, b.env.Clock, outageBackoff); err != nil {
-			return err
-		}
-		err = request()
-	}
-	return err
-}
-
-// objectReader reads an object with one request. If the connection breaks, it continues with
-// another request. The store reports a response that ends early as an error, and never as io.EOF.
-type objectReader struct {
-	ctx          context.Context
-	bucket       *bucket
-	key          string
-	offset, size int64
-	body         io.ReadCloser // nil if no request is open
-}
-
-func (r *objectReader) Read(p []byte) (n int, err error) {
-	if r.offset == r.size {
-		return 0, io.EOF
-	}
-	err = r.bucket.retry(r.ctx, func() (err error) {
-		if r.body == nil {
-			if r.body, err = r.bucket.store.Get(r.ctx, r.key, r.offset, r.size-r.offset); err != nil {
-				return err
-			}
-		}
-		if n, err = r.body.Read(p); err != nil {
-			_ = r.Close() // the request has ended
-		}
-		r.offset += int64(n)
-		if n > 0 {
-			return nil // after an error, the next Read continues with a new request
-		}
-		return err
-	})
-	return n, err
-}
-
-func (r *objectReader) Close() (err error) {
-	if r.body != nil {
-		err = r.body.Close()
-		r.body = nil
-	}
-	return err
+	return r, size, err
 }

@@ -2,11 +2,15 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
+	"maps"
 	"path"
 	"path/filepath"
-	"strings"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -16,12 +20,6 @@ import (
 )
 
 const (
-	// markerPrefix is followed by the ID of a draft, a slash and a random name. A marker contains the
-	// time at which it was last written.
-	markerPrefix = unfinishedName + "/"
-	// A writer renews its marker after markerRenewal. The draft is abandoned after markerLifetime.
-	markerRenewal  = 10 * time.Minute
-	markerLifetime = 24 * time.Hour
 	// reserveAttemptsMax limits how many IDs a backup tries.
 	reserveAttemptsMax = 20
 	// abortTimeout limits the removal of a failed backup.
@@ -32,28 +30,34 @@ const (
 // keeps a marker object that reserves the ID and shows that the writer is alive.
 type bucketDraft struct {
 	*bucket
-	id, marker string
+	id         string
 	committing bool                // the manifest may exist
 	tempSpace  *semaphore.Weighted // tempBytes, of which each staged file holds its size
+	// cannotCopy is set once the server has failed a copy for as long as it is repeated. Each further
+	// file would wait as long.
+	cannotCopy atomic.Bool
 
 	mu struct {
 		sync.Mutex
-		renewed    time.Time // when the marker was written
+		marker     string    // the key of the last one
+		renewed    time.Time // when it was written
 		isRenewing bool
-		dirs       map[string]bool // the folders into which objects may have been written
+		// objects has the files for which objects may exist, by dir and then by name.
+		objects map[string]map[string]draftObject
 	}
+}
+
+// draftObject describes the last key to which a file was written.
+type draftObject struct {
+	rewrite   int // see File.Rewrite
+	isDeleted bool
 }
 
 func (b *bucket) begin(ctx context.Context, id string) (draft, string, error) {
 	b.deleteAbandonedDrafts(ctx)
 	for range reserveAttemptsMax {
-		d := &bucketDraft{
-			bucket:    b,
-			id:        id,
-			marker:    markerPrefix + id + "/" + b.randomName(),
-			tempSpace: semaphore.NewWeighted(b.tempBytes),
-		}
-		d.mu.dirs = make(map[string]bool)
+		d := &bucketDraft{bucket: b, id: id, tempSpace: semaphore.NewWeighted(b.tempBytes)}
+		d.mu.objects = make(map[string]map[string]draftObject)
 		reserved, err := d.reserveID(ctx)
 		if err != nil {
 			return nil, "", err
@@ -72,86 +76,59 @@ func (b *bucket) randomName() string {
 	return fmt.Sprintf("%x", nonce)
 }
 
-// reserveID writes the marker and then looks for another writer's marker or files. Of two writers
-// with the same ID, at least the later one finds the other and withdraws.
-func (d *bucketDraft) reserveID(ctx context.Context) (bool, error) {
-	if err := d.renewMarker(ctx); err != nil {
-		return false, err
-	}
-	markers, err := d.count(ctx, markerPrefix+d.id+"/", 2 /* limit */)
-	if err != nil {
-		return false, err
-	}
-	hasFiles, err := d.hasObjects(ctx, d.id+"/")
-	if err != nil {
-		return false, err
-	}
-	if isOnlyWriter := markers == 1 && !hasFiles; isOnlyWriter {
-		return true, nil
-	}
-	return false, d.store.Delete(ctx, d.marker)
-}
-
-func (d *bucketDraft) renewMarker(ctx context.Context) error {
-	now := d.env.Clock.Now().UTC()
-	d.mu.Lock()
-	// Some stores limit the rate of writes to one key, so only one goroutine renews the marker.
-	isDue := !d.mu.isRenewing && now.Sub(d.mu.renewed) >= markerRenewal
-	if isDue {
-		d.mu.isRenewing = true
-	}
-	d.mu.Unlock()
-	if !isDue {
-		return nil
-	}
-	err := d.retry(ctx, func() error {
-		return objectstore.PutBytes(ctx, d.store, d.marker, []byte(now.Format(time.RFC3339)))
-	})
+// newKey returns a key without an object for a file that is about to be written.
+func (d *bucketDraft) newKey(name string) string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.mu.isRenewing = false
-	if err == nil {
-		d.mu.renewed = now
+	dir := path.Dir(name)
+	if d.mu.objects[dir] == nil {
+		d.mu.objects[dir] = make(map[string]draftObject)
+	}
+	last, wasWritten := d.mu.objects[dir][name]
+	next := draftObject{rewrite: last.rewrite}
+	if wasWritten && !last.isDeleted {
+		next.rewrite++
+	}
+	d.mu.objects[dir][name] = next
+	return File{Name: name, Rewrite: next.rewrite}.pathIn(d.id)
+}
+
+func (d *bucketDraft) lastObject(name string) draftObject {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.mu.objects[path.Dir(name)][name]
+}
+
+// remove deletes the last object of a file. If the bucket refuses, the object stays, and the manifest
+// does not name it.
+func (d *bucketDraft) remove(ctx context.Context, name string) error {
+	last := d.lastObject(name)
+	if last.isDeleted {
+		return nil
+	}
+	err := d.store.Delete(ctx, File{Name: name, Rewrite: last.rewrite}.pathIn(d.id))
+	if objectstore.IsRefused(err) {
+		return nil
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.mu.objects[path.Dir(name)][name] = draftObject{rewrite: last.rewrite, isDeleted: err == nil}
+	return err
+}
+
+// putOnce writes an object whose key has never had other content. If a response is lost, a bucket that
+// forbids overwrites refuses the repeated request, although the object is in place.
+func (d *bucketDraft) putOnce(ctx context.Context, key string, r io.ReaderAt, size int64) error {
+	err := d.store.Put(ctx, key, r, size)
+	if objectstore.IsRefused(err) && d.hasSize(ctx, key, size) {
+		return nil
 	}
 	return err
 }
 
-// deleteAbandonedDrafts deletes expired markers, and their files unless the backup was finished. It
-// ignores errors: the next backup tries again, and the bucket may forbid deletions.
-func (b *bucket) deleteAbandonedDrafts(ctx context.Context) {
-	markers, _ := b.sizes(ctx, markerPrefix)
-	active := make(map[string]bool)
-	expired := make(map[string]bool)
-	for marker := range markers {
-		id, _, _ := strings.Cut(strings.TrimPrefix(marker, markerPrefix), "/")
-		content, _ := objectstore.ReadAll(ctx, b.store, marker, 1<<10 /* limit */)
-		renewed, err := time.Parse(time.RFC3339, string(content))
-		if err == nil && b.env.Clock.Now().Sub(renewed) > markerLifetime {
-			expired[id] = true
-		} else {
-			active[id] = true
-		}
-	}
-	for id := range expired {
-		if active[id] || !isTimestampID(id) {
-			continue
-		}
-		isFinished, err := b.hasManifest(ctx, id)
-		if err == nil && !isFinished {
-			err = b.deleteAll(ctx, id+"/")
-		}
-		if err == nil { // otherwise the marker stays, so that the next backup tries again
-			_ = b.deleteAll(ctx, markerPrefix+id+"/")
-		}
-	}
-}
-
-// key returns the key of a file that is about to be written.
-func (d *bucketDraft) key(name string) string {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.mu.dirs[path.Dir(name)] = true
-	return path.Join(d.id, name)
+func (d *bucketDraft) hasSize(ctx context.Context, key string, want int64) bool {
+	size, err := d.store.Stat(ctx, key)
+	return err == nil && size == want
 }
 
 // create stages the file in tempDir, because an upload begins with its size and checksum.
@@ -170,7 +147,7 @@ func (d *bucketDraft) create(ctx context.Context, name string, size int64) (draf
 	}
 	// Where an open file can be removed, a killed process leaves nothing behind.
 	_ = d.env.FS.Remove(f.Name())
-	return &stagedFile{draft: d, key: d.key(name), file: f, reserved: reserved}, nil
+	return &stagedFile{draft: d, name: name, file: f, reserved: reserved}, nil
 }
 
 func (d *bucketDraft) stagingError(err error) error {
@@ -180,12 +157,19 @@ func (d *bucketDraft) stagingError(err error) error {
 
 // reuse copies the file f of the earlier backup id within the server, and reports success.
 func (d *bucketDraft) reuse(ctx context.Context, id string, f File) bool {
-	key := d.key(f.Name)
-	if d.renewMarker(ctx) != nil || d.store.Copy(ctx, path.Join(id, f.Name), key) != nil {
+	if d.cannotCopy.Load() || d.renewMarker(ctx) != nil {
 		return false
 	}
-	size, err := d.store.Stat(ctx, key)
-	return err == nil && size == f.Bytes
+	key := d.newKey(f.Name)
+	err := d.store.Copy(ctx, f.pathIn(id), key)
+	if err == nil && d.hasSize(ctx, key, f.Bytes) {
+		return true
+	}
+	if errors.Is(err, objectstore.ErrUnavailable) {
+		d.cannotCopy.Store(true)
+	}
+	_ = d.remove(ctx, f.Name) // if that fails, the upload gets another key
+	return false
 }
 
 func (d *bucketDraft) finishDir(string) error { return nil }
@@ -196,28 +180,30 @@ func (d *bucketDraft) removeDir(ctx context.Context, dir string) error {
 
 func (d *bucketDraft) beginDir(ctx context.Context, dir string, keep []string) error {
 	d.mu.Lock()
-	mayHaveObjects := d.mu.dirs[dir]
+	names := slices.Collect(maps.Keys(d.mu.objects[dir]))
 	d.mu.Unlock()
-	if !mayHaveObjects {
-		return nil
+	for _, name := range names {
+		if slices.Contains(keep, path.Base(name)) {
+			continue
+		}
+		if err := d.remove(ctx, name); err != nil {
+			return err
+		}
 	}
-	return d.retry(ctx, func() error { return d.deleteAll(ctx, path.Join(d.id, dir)+"/", keep...) })
+	return nil
 }
 
 // commit finishes the backup by writing its manifest, the list of its files. It first checks that
 // all files are still there. Another writer deletes them if this process was suspended for
 // markerLifetime.
 func (d *bucketDraft) commit(ctx context.Context, m *Manifest) error {
-	var sizes map[string]int64
-	err := d.retry(ctx, func() (err error) {
-		sizes, err = d.sizes(ctx, d.id+"/")
-		return err
-	})
+	m.setRewrites(func(name string) int { return d.lastObject(name).rewrite })
+	sizes, err := d.sizes(ctx, d.id+"/")
 	if err != nil {
 		return err
 	}
 	for _, f := range m.files() {
-		key := path.Join(d.id, f.Name)
+		key := f.pathIn(d.id)
 		if size, ok := sizes[key]; !ok || size != f.Bytes {
 			return fmt.Errorf("%s was deleted or changed during the backup; "+
 				"check the bucket's lifecycle rules and run the backup again", d.Path(key))
@@ -227,7 +213,7 @@ func (d *bucketDraft) commit(ctx context.Context, m *Manifest) error {
 	if err := m.write(ctx, d); err != nil {
 		return err
 	}
-	_ = d.store.Delete(ctx, d.marker) // a backup with a manifest is finished even with a marker
+	d.deleteMarker(ctx) // a backup with a manifest is finished even with a marker
 	return nil
 }
 
@@ -244,7 +230,7 @@ func (d *bucketDraft) abort(ctx context.Context) {
 // stagedFile is a temporary file that is uploaded when it is complete.
 type stagedFile struct {
 	draft    *bucketDraft
-	key      string
+	name     string
 	file     env.File
 	size     int64
 	reserved int64 // of draft.tempSpace
@@ -261,7 +247,7 @@ func (f *stagedFile) Write(p []byte) (int, error) {
 
 func (f *stagedFile) finish(ctx context.Context) error {
 	defer f.discard()
-	return f.draft.retry(ctx, func() error { return f.draft.store.Put(ctx, f.key, f.file, f.size) })
+	return f.draft.putOnce(ctx, f.draft.newKey(f.name), f.file, f.size)
 }
 
 // discard ignores errors: the content is not needed, and create has usually removed the file.

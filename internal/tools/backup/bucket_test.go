@@ -22,8 +22,14 @@ import (
 	"github.com/moldau/moldau/internal/store/objectstore/storetest"
 )
 
-// memBucket implements bucketStore.
+// memBucket implements objectstore.Bucket.
 type memBucket struct{ *memstore.Store }
+
+func (b memBucket) Create(context.Context, string, []byte) error { return objectstore.ErrUnsupported }
+
+func patient(b objectstore.Bucket) objectstore.Bucket {
+	return objectstore.WithPatience(b, env.Real().Clock, objectstore.CommandPatience)
+}
 
 func (b memBucket) Copy(ctx context.Context, from, to string) error {
 	data, err := objectstore.ReadAll(ctx, b, from, math.MaxInt64)
@@ -45,7 +51,7 @@ func (b memBucket) Folders(context.Context) (names []string, err error) {
 func newBucket(store *memstore.Store) *bucket {
 	e, disk := env.Real(), memfs.New()
 	disk.Capacity, e.FS = 3<<19, disk
-	return &bucket{env: e, store: memBucket{store}, url: "s3://bucket", tempDir: "/", tempBytes: 1 << 20}
+	return &bucket{env: e, store: patient(memBucket{store}), url: "s3://bucket", tempDir: "/", tempBytes: 1 << 20}
 }
 
 // A backup is larger than the staging disk, reuses sealed segments, and does not depend on the
@@ -216,13 +222,13 @@ func TestBucketOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store, data := memstore.New(), storetest.Data(3500)
 		repo := newBucket(store)
-		repo.store = breakingBucket{memBucket{store}}
+		repo.store = patient(breakingBucket{memBucket{store}})
 		d, id, err := repo.begin(t.Context(), "20000101T000000Z")
 		if err != nil {
 			t.Fatal(err)
 		}
 		store.SetDown(true)
-		time.AfterFunc(outageTimeout/2, func() { store.SetDown(false) })
+		time.AfterFunc(objectstore.CommandPatience/2, func() { store.SetDown(false) })
 		if _, err := writeFile(t.Context(), d, "file", data); err != nil {
 			t.Fatal(err)
 		}
@@ -243,7 +249,7 @@ func TestBucketOutage(t *testing.T) {
 func TestFailedMarkerRenewalIsRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := memstore.New()
-		d := &bucketDraft{bucket: newBucket(store), marker: markerPrefix + "id/name"}
+		d := &bucketDraft{bucket: newBucket(store), id: "id"}
 		store.SetDown(true)
 		if d.renewMarker(t.Context()) == nil {
 			t.Fatal("the marker was renewed during an outage")

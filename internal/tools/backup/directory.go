@@ -134,7 +134,7 @@ func (d directoryDraft) create(_ context.Context, name string, _ int64) (draftFi
 
 // reuse creates a hard link to the file f of the earlier backup id, and reports success.
 func (d directoryDraft) reuse(_ context.Context, id string, f File) bool {
-	from := d.repo.Path(path.Join(id, f.Name))
+	from := d.repo.Path(f.pathIn(id))
 	info, err := d.fsys.Stat(from)
 	if err != nil || info.Size() != f.Bytes {
 		return false
@@ -179,6 +179,7 @@ func checkPartitionDir(fsys env.FS, dir string) error {
 
 // commit renames the directory to its final name.
 func (d directoryDraft) commit(ctx context.Context, m *Manifest) error {
+	m.setRewrites(func(string) int { return 0 }) // the previous backup may have come from a bucket
 	if err := m.write(ctx, d); err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"encoding/json"
 	"fmt"
 	"testing"
 
@@ -9,9 +10,16 @@ import (
 
 func TestEncodings(t *testing.T) {
 	t.Parallel()
+	plain := golden.Sample[Manifest]()
+	plain.setRewrites(func(string) int { return 0 })
+	withoutRewrites, err := json.Marshal(plain)
+	if err != nil {
+		t.Fatal(err)
+	}
 	golden.Check(t, golden.Encodings{
-		manifestName:        golden.JSON[Manifest](),
-		"magic and version": fmt.Appendf(nil, "%s %d", manifestMagic, manifestVersion),
-		"file names":        fmt.Append(nil, []string{manifestName, manifestSum, recordsName, unfinishedName}),
+		manifestName:            withoutRewrites,
+		"manifest of version 3": golden.JSON[Manifest](),
+		"magic and version":     fmt.Appendf(nil, "%s %d", manifestMagic, manifestVersion),
+		"file names":            fmt.Append(nil, []string{manifestName, manifestSum, recordsName, unfinishedName}),
 	})
 }

@@ -15,9 +15,9 @@ func TestFormatIsDocumented(t *testing.T) {
 	}
 	text := string(b)
 	words := []string{
-		manifestName, manifestSum, recordsName, lockName, unfinishedName, "`\"" + manifestMagic + "\"`, 2.",
+		manifestName, manifestSum, recordsName, lockName, unfinishedName, "`\"" + manifestMagic + "\"`, 2 or 3.",
 	}
-	if manifestVersion != 2 {
+	if manifestVersion != 2 || rewritesVersion != 3 {
 		t.Error("the manifest version differs from the documented one")
 	}
 	for _, v := range []any{Manifest{}, Partition{}, File{}, Source{}, Missing{}} {

@@ -27,6 +27,8 @@ const (
 
 	manifestMagic   = "moldau backup"
 	manifestVersion = 2
+	// rewritesVersion is that of a manifest in which a file has a Rewrite, which older readers would ignore.
+	rewritesVersion = 3
 	manifestMax     = 1 << 30 // bytes
 )
 
@@ -95,6 +97,32 @@ type File struct {
 	Source *Source `json:"source,omitempty"`
 	// ModifiedNs takes the place of that in Source for a segment without one.
 	ModifiedNs int64 `json:"modified_ns,omitzero"`
+	// Rewrite counts the earlier copies of the file that a bucket has refused to delete; see pathIn.
+	Rewrite int `json:"rewrite,omitzero"`
+}
+
+// pathIn returns where the backup id has the content of f, relative to the repository.
+func (f File) pathIn(id string) string {
+	if f.Rewrite == 0 {
+		return path.Join(id, f.Name)
+	}
+	return fmt.Sprintf("%s.%d", path.Join(id, f.Name), f.Rewrite)
+}
+
+// setRewrites sets the Rewrite of each file, and the version that they need.
+func (m *Manifest) setRewrites(of func(name string) int) {
+	set := func(f *File) {
+		f.Rewrite = of(f.Name)
+		if f.Rewrite > 0 {
+			m.Version = rewritesVersion
+		}
+	}
+	set(&m.Metadata)
+	for _, p := range m.Partitions {
+		for i := range p.Files {
+			set(&p.Files[i])
+		}
+	}
 }
 
 // modifiedNs returns the modification time of the original, from which the retention of a segment counts,
@@ -194,10 +222,10 @@ func ReadManifest(ctx context.Context, repo Repository, id string) (*Manifest, e
 	if err := json.Unmarshal(b, &m); err != nil {
 		return nil, fmt.Errorf("%s: %w", repo.Path(name), err)
 	}
-	if m.Magic != manifestMagic || m.Version != manifestVersion {
+	if m.Magic != manifestMagic || m.Version < manifestVersion || m.Version > rewritesVersion {
 		return nil, fmt.Errorf("unsupported format: %s has format version %d of %q, "+
-			"but this program reads version %d of %q; use the release that wrote it",
-			repo.Path(name), m.Version, m.Magic, manifestVersion, manifestMagic)
+			"but this program reads versions %d to %d of %q; use the release that wrote it",
+			repo.Path(name), m.Version, m.Magic, manifestVersion, rewritesVersion, manifestMagic)
 	}
 	m.ID = id // the directory may have been renamed or copied
 	return &m, m.validate()

@@ -81,6 +81,7 @@ func OpenRepository(e env.Env, location string, o RepositoryOptions) (Repository
 	if parsed.Bucket == "" {
 		return directory{e.FS, parsed.Path}, nil
 	}
+	o.Patience = objectstore.CommandPatience
 	store, err := objectstore.OpenBucket(e, parsed, o.Options)
 	if err != nil {
 		return nil, err

@@ -274,7 +274,7 @@ func (m *Manifest) readMetadata(ctx context.Context, repo Repository) (im *metad
 		im, err = cluster.DecodeImage(data, 0 /* offset */)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", repo.Path(path.Join(m.ID, m.Metadata.Name)), err)
+		return nil, fmt.Errorf("%s: %w", repo.Path(m.Metadata.pathIn(m.ID)), err)
 	}
 	return im, nil
 }
@@ -380,7 +380,7 @@ func (r *restorer) restoreFile(ctx context.Context, f File, to string) error {
 	}
 	// The prefix says which file was being restored. An error of the target has its own path too.
 	if err = errors.Join(err, out.Close()); err != nil {
-		return fmt.Errorf("%s: %w", r.opt.Repo.Path(path.Join(r.manifest.ID, f.Name)), err)
+		return fmt.Errorf("%s: %w", r.opt.Repo.Path(f.pathIn(r.manifest.ID)), err)
 	}
 	if ns := f.modifiedNs(); ns != 0 {
 		return fsys.SetModTime(to, time.Unix(0, ns))

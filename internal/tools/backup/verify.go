@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -8,7 +9,9 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"path"
+	"slices"
+
+	"github.com/moldau/moldau/internal/store/objectstore"
 )
 
 // Problem describes a backup file that failed verification.
@@ -19,7 +22,7 @@ type Problem struct {
 
 // Verify reads every file of the backup and returns the files that do not match the manifest m.
 // progress, if not nil, receives the bytes read and the total. Problems in the backup are not
-// errors; Verify returns an error only if ctx is done or the bucket is not accessible.
+// errors; Verify returns an error only if ctx is done or a file is not accessible.
 func Verify(ctx context.Context, repo Repository, m *Manifest, progress func(done, total int64)) ([]Problem, error) {
 	problems := []Problem{}
 	var done int64
@@ -36,14 +39,26 @@ func Verify(ctx context.Context, repo Repository, m *Manifest, progress func(don
 		if ctx.Err() != nil {
 			return problems, ctx.Err()
 		}
-		if isUnreachable(err) { // the whole bucket, not this file
+		if isUnreachable(err) || errors.Is(err, objectstore.ErrArchived) { // the file may be intact
 			return problems, err
 		}
 		if err != nil {
-			problems = append(problems, Problem{repo.Path(path.Join(m.ID, f.Name)), err.Error()})
+			problems = append(problems, Problem{repo.Path(f.pathIn(m.ID)), err.Error()})
 		}
 	}
 	return problems, nil
+}
+
+// IsArchived reports whether a lifecycle rule has archived the largest file of a backup. Such rules
+// often spare small objects, such as the manifest.
+func IsArchived(ctx context.Context, repo Repository, m *Manifest) bool {
+	b, isBucket := repo.(*bucket)
+	if !isBucket {
+		return false
+	}
+	largest := slices.MaxFunc(m.files(), func(a, b File) int { return cmp.Compare(a.Bytes, b.Bytes) })
+	err := objectstore.ReadAt(ctx, b.store, largest.pathIn(m.ID), make([]byte, 1), 0 /* offset */)
+	return errors.Is(err, objectstore.ErrArchived)
 }
 
 // files returns all files that the manifest lists.
@@ -60,7 +75,7 @@ const readBuffer = 1 << 20
 // read passes the content of the file in backup id to onChunk. It returns an error if the size or
 // checksum differs from the manifest.
 func (f File) read(ctx context.Context, repo Repository, id string, onChunk func([]byte) error) error {
-	in, size, err := repo.open(ctx, path.Join(id, f.Name))
+	in, size, err := repo.open(ctx, f.pathIn(id))
 	if errors.Is(err, fs.ErrNotExist) {
 		return errors.New("file is missing")
 	}
