@@ -155,7 +155,8 @@ func (b *appendBatch) closeFiles() error {
 	return err
 }
 
-func (b *appendBatch) finish(ctx context.Context, _ *table.Table) (files, error) {
+func (b *appendBatch) finish(ctx context.Context, current *table.Table) (files, error) {
+	b.table = current // the keys that the catalog has vended for the earlier one may have expired
 	if b.chunk.Len() > 0 {
 		if err := b.writeChunk(ctx); err != nil {
 			return files{}, err

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/apache/iceberg-go"
@@ -36,6 +37,9 @@ const (
 	orphanAgeMin = 3 * 24 * time.Hour
 )
 
+const refusalWarning = "the store refuses to delete old files, so they stay; " +
+	"allow deletions, or add --no-maintenance if the catalog maintains the table"
+
 // maintainIfDue runs between two batches, so ingestion can neither conflict with it nor starve it. A
 // failure is only a warning, but a conflict is returned.
 func (s *session) maintainIfDue(ctx context.Context) error {
@@ -58,13 +62,24 @@ func (s *session) maintainIfDue(ctx context.Context) error {
 	if errors.Is(err, warehouse.ErrConflict) || ctx.Err() != nil {
 		return err
 	}
+	s.reportMaintenance(err)
+	return nil
+}
+
+func (s *session) reportMaintenance(failure error) {
+	s.hasMaintenanceFailed = failure != nil
 	warning := ""
-	if err != nil {
-		warning = fmt.Sprintf("maintenance has failed: %v", err)
-		s.log.Warn("maintenance has failed", "error", err.Error(), "retry_in", s.MaintenanceInterval)
+	if refusal := s.tables.TakeRefusal(s.Table); failure != nil {
+		cause, _, _ := strings.Cut(failure.Error(), "\n") // it may have a line for each file
+		warning = "maintenance has failed: " + cause
+		s.log.Warn("maintenance has failed", "error", cause, "retry_in", s.MaintenanceInterval)
+	} else if refusal != nil {
+		warning = refusalWarning
+		if s.status().Warning != warning {
+			s.log.Warn(warning, "error", refusal.Error())
+		}
 	}
 	s.report(func(status *tableStatus) { status.Warning = warning })
-	return nil
 }
 
 // maintain uses a commit for each step. In one transaction, iceberg-go 0.7.0 commits them and then

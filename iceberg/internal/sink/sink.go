@@ -58,6 +58,10 @@ type feed struct {
 	warnedColumns   []string
 	misfit          error // why a conversion has failed, which each retry would write the table to find again
 
+	hasMaintenanceFailed bool // in its last run
+	// hasRenewedKeys is set if the store has refused the catalog's keys since the last commit.
+	hasRenewedKeys bool
+
 	mu struct {
 		sync.Mutex
 		status tableStatus
@@ -84,7 +88,10 @@ func Run(ctx context.Context, runner *connector.Runner, options connector.Iceber
 	return runner.Run(ctx, s.work)
 }
 
-func isPermanent(err error) bool { return connector.IsPermanent(err) || objectstore.IsConfigError(err) }
+func isPermanent(err error) bool {
+	return connector.IsPermanent(err) || objectstore.IsConfigError(err) ||
+		errors.Is(err, objectstore.ErrArchived) || errors.Is(err, objectstore.ErrLocked)
+}
 
 func (s *sink) work(ctx context.Context) error {
 	tables, err := s.openWarehouse(ctx)
@@ -143,6 +150,11 @@ func (f *feed) run(ctx context.Context, tables warehouse.Warehouse) error {
 			return ctx.Err()
 		case errors.Is(err, warehouse.ErrConflict):
 			f.log.Info("continuing from the table's position", "cause", err.Error())
+			backoff = backoffMin
+		case f.Catalog != "" && errors.Is(err, objectstore.ErrCredentials) && !f.hasRenewedKeys:
+			// Vended keys can expire while a file is open. Only if new ones fail too are they wrong.
+			f.log.Info("loading the table again for new keys", "cause", err.Error())
+			f.hasRenewedKeys = true
 			backoff = backoffMin
 		case f.isMatched && errors.Is(err, errNoTopic):
 			f.log.Info("the topic was deleted, and its table stays", "topic", f.Topic)

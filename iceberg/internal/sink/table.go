@@ -133,9 +133,10 @@ func (s *session) commit(ctx context.Context) error {
 		return fmt.Errorf("commit: %w", err)
 	}
 	s.stored = s.next.clone()
+	s.hasRenewedKeys = false
 	if s.index != nil && s.batch != nil {
 		s.index.snapshotID = currentSnapshotID(s.table)
-		s.needsMerge = s.MaintenanceInterval > 0 && s.status().Warning == "" && s.index.isMostlyDeleted()
+		s.needsMerge = s.MaintenanceInterval > 0 && !s.hasMaintenanceFailed && s.index.isMostlyDeleted()
 	}
 	s.warnOfColumns()
 	s.log.Info("committed", "records", s.records, "lag", s.stored.lag(s.topic))

@@ -60,6 +60,7 @@ func (b *upsertBatch) add(ctx context.Context, r *kgo.Record, row rows.Row) erro
 }
 
 func (b *upsertBatch) finish(ctx context.Context, current *table.Table) (files, error) {
+	b.table = current // as in appendBatch.finish
 	if err := b.index.update(ctx, current); err != nil {
 		return files{}, fmt.Errorf("index the keys: %w", err)
 	}

@@ -29,6 +29,7 @@ import (
 // The hadoop catalog of iceberg-go is not atomic on S3.
 type directory struct {
 	files *fileIO
+	refusals
 	// written has the last writtenMetadata of each table, by name. Parsing it again would take a third
 	// of the time of a small commit.
 	written sync.Map
@@ -84,20 +85,26 @@ func normalizeRoot(location string) (string, error) {
 	return root, nil
 }
 
-// probe fails if the store ignores the condition of Create, as Garage does.
+// probe fails if the store rejects the condition of Create, as Backblaze B2 does, or ignores it, as
+// Garage does.
 func (d *directory) probe(ctx context.Context) error {
+	const remedy = "use a REST catalog with --catalog"
 	store := d.files.store
 	key := ".probe-" + rand.Text()
-	if err := store.Create(ctx, key, []byte("first")); err != nil {
-		return err
-	}
-	err := store.Create(ctx, key, []byte("second"))
+	err := store.Create(ctx, key, []byte("first"))
 	if err == nil {
-		err = connector.Stopf("use a REST catalog with --catalog",
-			"the server of %s ignores If-None-Match, so two commits could overwrite each other", d.files.root)
+		err = store.Create(ctx, key, []byte("second"))
+		_ = store.Delete(ctx, key) // the store may forbid that
 	}
-	if deleteErr := store.Delete(ctx, key); errors.Is(err, objectstore.ErrExists) {
-		return deleteErr
+	switch {
+	case err == nil:
+		return connector.Stopf(remedy,
+			"the server of %s ignores If-None-Match, so two commits could overwrite each other", d.files.root)
+	case errors.Is(err, objectstore.ErrUnsupported):
+		return connector.Stopf(remedy,
+			"the server of %s rejects If-None-Match, which commits need: %v", d.files.root, err)
+	case errors.Is(err, objectstore.ErrExists):
+		return nil
 	}
 	return err
 }
@@ -151,7 +158,7 @@ func (d *directory) loadLatest(ctx context.Context, name string) (_ *table.Table
 	if err != nil {
 		return nil, 0, err
 	}
-	files := func(context.Context) (icebergio.IO, error) { return d.files, nil }
+	files := d.watch(name, func(context.Context) (icebergio.IO, error) { return d.files, nil })
 	if m := d.recall(name, key); m != nil {
 		return table.New(table.Identifier{name}, m, d.files.location(key), files, d), version, nil
 	}
@@ -248,7 +255,9 @@ func hintKey(name string) string { return name + "/metadata/version-hint.text" }
 // writeHint writes again if it may have overwritten the hint of a later commit.
 func (d *directory) writeHint(ctx context.Context, name string, version int) error {
 	// Hadoop rejects the hint if it does not match the checksum that Spark has left beside it.
-	if err := d.files.store.Delete(ctx, name+"/metadata/.version-hint.text.crc"); err != nil {
+	// If that stays, Hadoop lists the versions instead.
+	err := d.files.store.Delete(ctx, name+"/metadata/.version-hint.text.crc")
+	if err != nil && !objectstore.IsRefused(err) {
 		return err
 	}
 	for {

@@ -23,6 +23,9 @@ const (
 	metadataBytesMax = 1 << 30
 	// wholeReadBytesMax is the size up to which a Parquet file is read in one request.
 	wholeReadBytesMax = 1 << 20
+	// storePatience outlasts a short throttle, and the second that Cloudflare R2 demands between two
+	// writes of a key. After it, the table reports the outage and starts again.
+	storePatience = 10 * time.Second
 )
 
 // fileIO gives iceberg-go the files below a root. Its interfaces have no context, so requests end only
@@ -30,6 +33,10 @@ const (
 type fileIO struct {
 	root  string // as the tables spell it, without a final slash
 	store objectstore.Creator
+	// keepsFiles is set if the catalog forbids deletions.
+	keepsFiles bool
+	// onRefusal receives each deletion that the store refuses. refusals.watch sets it.
+	onRefusal func(error)
 }
 
 func openFiles(root string, options objectstore.Options) (*fileIO, error) {
@@ -37,6 +44,7 @@ func openFiles(root string, options objectstore.Options) (*fileIO, error) {
 		return nil, connector.Stopf("omit --encryption and --kms-key-id, which are for s3://",
 			"the files in %s cannot be encrypted", redact.URL(root))
 	}
+	options.Patience = storePatience
 	store, err := objectstore.Open(env.Real(), storeURL(root), options)
 	if err != nil {
 		return nil, connector.Stopf("correct --warehouse or the settings for its storage", "%v", err)
@@ -115,10 +123,15 @@ func (f *fileIO) Create(location string) (icebergio.FileWriter, error) {
 
 func (f *fileIO) Remove(location string) error {
 	key, err := f.key(location)
-	if err != nil {
+	if err != nil || f.keepsFiles {
 		return err
 	}
-	return f.store.Delete(context.Background(), key)
+	err = f.store.Delete(context.Background(), key)
+	if objectstore.IsRefused(err) {
+		f.onRefusal(err)
+		return nil
+	}
+	return err
 }
 
 // WalkDir visits only files.

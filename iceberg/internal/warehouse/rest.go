@@ -23,7 +23,8 @@ import (
 const catalogTimeout = time.Minute
 
 type restCatalog struct {
-	client     *rest.Catalog
+	login *restLogin
+	*refusals
 	options    []Option
 	isGlue     bool
 	s3Endpoint string // of the configuration, or ""
@@ -48,34 +49,31 @@ func OpenREST(
 	all["type"] = "rest"
 	all["uri"] = address
 	all["warehouse"] = cmp.Or(name, all["warehouse"])
-	ctx, cancel := context.WithTimeout(ctx, catalogTimeout)
-	defer cancel()
-	client, err := catalog.Load(ctx, "moldau", all)
-	if errors.Is(err, rest.ErrUnauthorized) || errors.Is(err, rest.ErrForbidden) {
-		return nil, connector.Stopf("set token or credential in --catalog-config", "the catalog denies access: %v", err)
-	}
+	login, err := logIn(ctx, all)
 	if err != nil {
-		return nil, fmt.Errorf("connect to the catalog: %w", err)
+		return nil, err
 	}
 	return restCatalog{
-		client:     client.(*rest.Catalog),
+		login:      login,
+		refusals:   new(refusals),
 		options:    options,
 		isGlue:     properties["rest.signing-name"] == "glue",
 		s3Endpoint: properties[icebergio.S3EndpointURL],
 	}, nil
 }
 
-func (c restCatalog) Close() error { return c.client.Close() }
+func (c restCatalog) Close() error { return c.login.client().Close() }
 
 func (c restCatalog) Create(ctx context.Context, name string, d Definition) error {
 	ctx, cancel := context.WithTimeout(ctx, catalogTimeout)
 	defer cancel()
 	id := catalog.ToIdentifier(name)
+	client := c.login.client() // the load that has missed the table has just used it
 	// This fails if the namespace exists, and a user who may create tables may not be allowed to try.
-	namespaceErr := c.client.CreateNamespace(ctx, catalog.NamespaceFromIdent(id), iceberg.Properties{})
-	location, err := c.chooseLocation(ctx, id)
+	namespaceErr := client.CreateNamespace(ctx, catalog.NamespaceFromIdent(id), iceberg.Properties{})
+	location, err := c.chooseLocation(ctx, client, id)
 	if err == nil {
-		_, err = c.client.CreateTable(ctx, id, d.Schema,
+		_, err = client.CreateTable(ctx, id, d.Schema,
 			catalog.WithLocation(location), catalog.WithPartitionSpec(d.Spec), catalog.WithProperties(d.Properties))
 	}
 	switch {
@@ -92,11 +90,11 @@ func (c restCatalog) Create(ctx context.Context, name string, d Definition) erro
 
 // chooseLocation returns the folder of a new table, or nothing if the catalog chooses it. Only Glue
 // leaves that to its client, except for the databases of S3 Tables, which have no location.
-func (c restCatalog) chooseLocation(ctx context.Context, id table.Identifier) (string, error) {
+func (c restCatalog) chooseLocation(ctx context.Context, client *rest.Catalog, id table.Identifier) (string, error) {
 	if !c.isGlue {
 		return "", nil
 	}
-	namespace, err := c.client.LoadNamespaceProperties(ctx, catalog.NamespaceFromIdent(id))
+	namespace, err := client.LoadNamespaceProperties(ctx, catalog.NamespaceFromIdent(id))
 	parent := cmp.Or(namespace["location"], namespace["locationUri"])
 	if err != nil || parent == "" {
 		return "", err
@@ -112,7 +110,11 @@ func (c restCatalog) Load(ctx context.Context, name string) (*table.Table, error
 func (c restCatalog) LoadTable(ctx context.Context, id table.Identifier) (*table.Table, error) {
 	ctx, cancel := context.WithTimeout(ctx, catalogTimeout)
 	defer cancel()
-	t, err := c.client.LoadTable(ctx, id)
+	var t *table.Table
+	err := c.login.call(ctx, func(client *rest.Catalog) (err error) {
+		t, err = client.LoadTable(ctx, id)
+		return err
+	})
 	if errors.Is(err, catalog.ErrNoSuchNamespace) {
 		return nil, catalog.ErrNoSuchTable
 	}
@@ -129,6 +131,7 @@ func (c restCatalog) LoadTable(ctx context.Context, id table.Identifier) (*table
 		// This renews the credentials that the catalog has vended.
 		return t.FS(context.WithValue(ctx, optionsKey{}, c.options))
 	}
+	files = c.watch(strings.Join(id, "."), files)
 	if _, err := files(ctx); err != nil { // wrong settings stop the table before it has records
 		return nil, err
 	}
@@ -138,10 +141,13 @@ func (c restCatalog) LoadTable(ctx context.Context, id table.Identifier) (*table
 // CommitTable implements table.CatalogIO.
 func (c restCatalog) CommitTable(
 	ctx context.Context, id table.Identifier, requirements []table.Requirement, updates []table.Update,
-) (table.Metadata, string, error) {
+) (metadata table.Metadata, location string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, catalogTimeout)
 	defer cancel()
-	metadata, location, err := c.client.CommitTable(ctx, id, requirements, updates)
+	err = c.login.call(ctx, func(client *rest.Catalog) (err error) {
+		metadata, location, err = client.CommitTable(ctx, id, requirements, updates)
+		return err
+	})
 	if errors.Is(err, table.ErrCommitFailed) {
 		err = fmt.Errorf("%w: %v", ErrConflict, err)
 	}

@@ -41,8 +41,9 @@ type optionsKey struct{}
 // only way to get the settings and credentials that a catalog sends with a table.
 var registerBuckets = sync.OnceFunc(func() {
 	type bucket struct {
-		root    string
-		options objectstore.Options
+		root       string
+		options    objectstore.Options
+		keepsFiles bool
 	}
 	const clientsMax = 64
 	closeIdle := func(_ bucket, files *fileIO) { files.store.Close() }
@@ -54,12 +55,17 @@ var registerBuckets = sync.OnceFunc(func() {
 		}
 		options, _ := ctx.Value(optionsKey{}).([]Option)
 		root := url.URL{Scheme: u.Scheme, User: u.User, Host: u.Host} // Azure's container is the user
-		b := bucket{root.String(), applyOptions(settings, options)}
+		b := bucket{
+			root:       root.String(),
+			options:    applyOptions(settings, options),
+			keepsFiles: strings.EqualFold(properties["s3.delete-enabled"], "false"),
+		}
 		if files, ok := clients.Get(b); ok {
 			return files, nil
 		}
 		files, err := openFiles(b.root, b.options)
 		if err == nil {
+			files.keepsFiles = b.keepsFiles
 			clients.Add(b, files)
 		}
 		return files, err

@@ -22,6 +22,9 @@ type Warehouse interface {
 	Load(ctx context.Context, name string) (*table.Table, error)
 	// Create creates a table, or returns ErrConflict if it exists.
 	Create(ctx context.Context, name string, d Definition) error
+	// TakeRefusal returns the last deletion of a table's files that the store has refused since the
+	// previous call, or nil. Such a file only takes space, so no operation fails because of it.
+	TakeRefusal(name string) error
 	Close() error
 }
 
