@@ -15,11 +15,14 @@ import (
 	. "github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// firstReadsOnly fails each read beyond byte 0, after it has overwritten the buffer.
-type firstReadsOnly struct{ io.ReaderAt }
+// firstReadsOnly fails each read from end on, after it has overwritten the buffer.
+type firstReadsOnly struct {
+	io.ReaderAt
+	end int64
+}
 
 func (r firstReadsOnly) ReadAt(p []byte, off int64) (int, error) {
-	if off > 0 {
+	if off >= r.end {
 		clear(p)
 		return 0, syscall.EIO
 	}
@@ -34,7 +37,8 @@ func TestFailedReadIsNotCorruption(t *testing.T) {
 	onValid := func(int64, record.Batch) error { valid++; return nil }
 	onCorrupt := func(r CorruptRange) error { return errors.New(r.Reason) }
 	var in Inspector
-	_, _, err := in.Segment(firstReadsOnly{bytes.NewReader(file)}, int64(len(file)), 0, 0, onValid, onCorrupt)
+	failing := firstReadsOnly{bytes.NewReader(file), int64(len(b))}
+	_, _, err := in.Segment(failing, int64(len(file)), 0, 0, onValid, onCorrupt)
 	if valid != 1 || !errors.Is(err, syscall.EIO) {
 		t.Errorf("got %d valid batches and %v, want 1 and the error of the read", valid, err)
 	}

@@ -544,6 +544,7 @@ type Pools struct {
 	Producers ProducerLimit
 
 	readBuffers readBufferPool
+	batches     sync.Pool // of *record.Batch, for lookups by time
 	codecs      record.Codecs
 	config      atomic.Pointer[Config] // most recently interned
 }

@@ -42,8 +42,12 @@ func (s *scanner) reset(f io.ReaderAt, pos, end int64) {
 // peek returns n bytes at s.pos, refilling the buffer if necessary. The caller must check that they
 // lie before s.end, which bounds the allocation by the file size.
 func (s *scanner) peek(n int) ([]byte, error) {
-	if from := s.pos - s.at; from >= 0 && from+int64(n) <= int64(len(s.buf)) {
-		return s.buf[from : from+int64(n)], nil
+	var buffered []byte // from s.pos on
+	if from := s.pos - s.at; from >= 0 && from <= int64(len(s.buf)) {
+		buffered = s.buf[from:]
+	}
+	if n <= len(buffered) {
+		return buffered[:n], nil
 	}
 	ahead := int64(scanBuffer)
 	if s.readAhead > 0 {
@@ -56,16 +60,18 @@ func (s *scanner) peek(n int) ([]byte, error) {
 	if cap(s.buf) < want {
 		s.buf = make([]byte, want)
 	}
-	s.buf = s.buf[:0] // a read that fails may have overwritten a part of it
-	b, err := readUpTo(s.file, s.buf[:want], s.pos)
+	// No byte is read twice, because a backup's file is on another machine.
+	s.buf, s.at = append(s.buf[:0], buffered...), s.pos
+	kept := len(s.buf)
+	b, err := readUpTo(s.file, s.buf[kept:want], s.pos+int64(kept))
 	if err != nil {
 		return nil, err
 	}
-	s.buf, s.at = b, s.pos
-	if len(b) < n {
+	s.buf = s.buf[:kept+len(b)]
+	if len(s.buf) < n {
 		return nil, io.ErrUnexpectedEOF
 	}
-	return b[:n], nil
+	return s.buf[:n], nil
 }
 
 // invalidBatchError reports that the bytes at the scanner's position are not a valid batch. They
