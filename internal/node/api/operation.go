@@ -25,7 +25,7 @@ type operation[Q, R any] struct {
 	// depends on the broker's state comes from the handler, or from the metadata records.
 	audit func(Q) string
 	// A row has one of these. start is for a response that waits for the controller, or whose work
-	// must end when the client disconnects.
+	// must end when the client disconnects, or that has a region.
 	handle func(*Handlers, *server.Call, Q) (R, error)
 	start  func(*Handlers, *server.Call, Q) server.Pending
 }

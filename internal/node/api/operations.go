@@ -66,10 +66,10 @@ var operations = []anyOperation{
 		handle:      (*Handlers).comparePassword,
 	},
 	operation[backupctl.Request, backupctl.Response]{
-		op:     adminop.Backup,
-		needs:  permissions{cluster: allOf(access.Describe, access.ClusterAction)},
-		audit:  describeBackup,
-		handle: (*Handlers).backup,
+		op:    adminop.Backup,
+		needs: permissions{cluster: allOf(access.Describe, access.ClusterAction)},
+		audit: describeBackup,
+		start: (*Handlers).backup,
 	},
 	operation[adminop.None, []wire.SetAside]{
 		op:     adminop.ListSetAside,

@@ -9,6 +9,7 @@ package adminop
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -159,6 +160,14 @@ func encodeResponse(result any, err error) kmsg.Response {
 		carrier.UnknownTags.Set(wire.PayloadTag, *r.Payload())
 	}
 	return carrier
+}
+
+// AnnouncePayload takes an encoded Response whose payload is empty, and changes the payload's length
+// to n. The caller sends these bytes after it, which saves copying them.
+func AnnouncePayload(encoded []byte, n int) []byte {
+	last := len(encoded) - 1 // the payload has the highest tag, so its length ends the carrier
+	must.True(encoded[last] == 0, "the response does not end with an empty payload")
+	return binary.AppendUvarint(encoded[:last], uint64(n))
 }
 
 // Failure returns the carrier of an error of any operation.

@@ -1,6 +1,7 @@
 package adminop
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -11,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/moldau/moldau/internal/proto/backupctl"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -45,6 +47,23 @@ func TestBrokerWithoutTheCarrier(t *testing.T) {
 	for _, send := range []Sender{client.Request, client.SeedBrokers()[0].Request} {
 		if _, err := ListWarnings.Call(t.Context(), send, None{}); !errors.Is(err, ErrUnsupported) {
 			t.Errorf("got %v, want %v", err, ErrUnsupported)
+		}
+	}
+}
+
+// Tools of earlier releases read these bytes too. TestEncodings pins those of Response.
+func TestAnnouncedPayloadHasTheBytesOfAResponse(t *testing.T) {
+	for version := range kmsg.NewPtrDescribeClusterResponse().MaxVersion() + 1 {
+		encode := func(payload []byte) []byte {
+			carrier := Backup.Response(backupctl.Response{Data: payload}, nil)
+			carrier.SetVersion(version)
+			return carrier.AppendTo(nil)
+		}
+		for _, size := range []int{1, 127, 128, 1 << 20} {
+			payload := bytes.Repeat([]byte{'x'}, size)
+			if got := append(AnnouncePayload(encode(nil), size), payload...); !bytes.Equal(got, encode(payload)) {
+				t.Errorf("version %d, %d bytes: the response starts with %.40x", version, size, got)
+			}
 		}
 	}
 }

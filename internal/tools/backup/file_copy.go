@@ -128,8 +128,8 @@ func (l *logCopy) transferFile(ctx context.Context, f plannedFile) (storedFile, 
 	return storedFile{File: file}, nil
 }
 
-// writeBuffer is the number of bytes buffered before a write.
-const writeBuffer = 1 << 20
+// writeBuffer is the number of bytes buffered before a write. A batch of that size is not buffered.
+const writeBuffer = 256 << 10
 
 // fileWriter buffers writes to a backup file and computes its checksum.
 type fileWriter struct {
@@ -140,8 +140,14 @@ type fileWriter struct {
 }
 
 func (w *fileWriter) write(b []byte) error {
-	w.buf = append(w.buf, b...)
 	w.at += int64(len(b))
+	if len(b) >= writeBuffer {
+		if err := w.flush(); err != nil {
+			return err
+		}
+		return w.writeOut(b)
+	}
+	w.buf = append(w.buf, b...)
 	if len(w.buf) < writeBuffer {
 		return nil
 	}
@@ -149,8 +155,13 @@ func (w *fileWriter) write(b []byte) error {
 }
 
 func (w *fileWriter) flush() error {
-	w.sum.Write(w.buf) // a hash returns no error
-	_, err := w.out.Write(w.buf)
+	err := w.writeOut(w.buf)
 	w.buf = w.buf[:0]
+	return err
+}
+
+func (w *fileWriter) writeOut(b []byte) error {
+	w.sum.Write(b) // a hash returns no error
+	_, err := w.out.Write(b)
 	return err
 }

@@ -151,7 +151,9 @@ func (l *logCopy) selectFiles(end moldau.Offset) (segments, snapshots []backupct
 
 // open returns a reader for a file of the log.
 func (l *logCopy) open(ctx context.Context, name string) *sourceFile {
-	read := func(position int64) ([]byte, error) { return l.creator.src.read(ctx, l.from, name, position) }
+	read := func(position int64, buf []byte) ([]byte, error) {
+		return l.creator.src.read(ctx, l.from, name, position, buf)
+	}
 	return &sourceFile{read: read}
 }
 
@@ -174,7 +176,7 @@ func (l *logCopy) checkEmpty() error {
 func (l *logCopy) planAuxFile(f backupctl.File) plannedFile {
 	fill := func(ctx context.Context, w *fileWriter) error {
 		for {
-			piece, err := l.creator.src.read(ctx, l.from, f.Name, w.at)
+			piece, err := l.creator.src.read(ctx, l.from, f.Name, w.at, nil /* buf */)
 			if errors.Is(err, fs.ErrNotExist) {
 				return errSkipFile
 			}

@@ -180,7 +180,9 @@ func (c *runningCluster) list(ctx context.Context, l sourceLog) (backupctl.Listi
 	return resp.Listing, err
 }
 
-func (c *runningCluster) read(ctx context.Context, l sourceLog, name string, position int64) ([]byte, error) {
+func (c *runningCluster) read(
+	ctx context.Context, l sourceLog, name string, position int64, _ []byte,
+) ([]byte, error) {
 	resp, err := c.call(ctx, l.broker, backupctl.Request{
 		Op:       backupctl.OpRead,
 		Log:      l.ID,

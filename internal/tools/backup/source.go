@@ -18,8 +18,8 @@ type source interface {
 	// list returns the segment and snapshot files of l.
 	list(ctx context.Context, l sourceLog) (backupctl.Listing, error)
 	// read returns a piece of a file of l from byte position on. The piece is empty at the end of
-	// the file.
-	read(ctx context.Context, l sourceLog, name string, position int64) ([]byte, error)
+	// the file. It may overwrite buf.
+	read(ctx context.Context, l sourceLog, name string, position int64, buf []byte) ([]byte, error)
 	// release tells the source that l will not be read again, and describes its corruption, if any.
 	release(ctx context.Context, l sourceLog, corruption string)
 	// currentMetadata returns the metadata as it is now.
@@ -57,7 +57,7 @@ func isInterrupted(err error) bool {
 
 // sourceFile is an io.ReaderAt for one file of a source. It keeps the piece that it has read last.
 type sourceFile struct {
-	read func(position int64) ([]byte, error)
+	read func(position int64, buf []byte) ([]byte, error)
 	// zeroFill makes the bytes after the end of the file read as zeros. It is for a reader that
 	// reads ahead of the bytes that it needs, where the log may have been truncated.
 	zeroFill bool
@@ -69,7 +69,7 @@ func (f *sourceFile) ReadAt(p []byte, position int64) (n int, err error) {
 	for n < len(p) {
 		at := position + int64(n)
 		if at < f.position || at >= f.position+int64(len(f.piece)) {
-			if f.piece, err = f.read(at); err != nil {
+			if f.piece, err = f.read(at, f.piece); err != nil {
 				return n, err
 			}
 			f.position = at

@@ -238,8 +238,8 @@ func (s *stoppedBroker) list(_ context.Context, l sourceLog) (listing backupctl.
 	return listing, err
 }
 
-func (s *stoppedBroker) read(_ context.Context, l sourceLog, name string, position int64) ([]byte, error) {
-	return backupsession.ReadFile(s.fsys, s.partitionDirs[l.name], name, position)
+func (s *stoppedBroker) read(_ context.Context, l sourceLog, name string, position int64, buf []byte) ([]byte, error) {
+	return backupsession.ReadFile(s.fsys, s.partitionDirs[l.name], name, position, buf)
 }
 
 // release does nothing, because no compaction or retention is waiting for the log.

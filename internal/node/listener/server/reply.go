@@ -34,6 +34,20 @@ type Source interface {
 	Send(ctx context.Context, write func([]byte) error) error
 }
 
+// Buffer is pooled memory for bytes that a response only passes on.
+type Buffer []byte
+
+// BorrowBuffer returns a Buffer of n arbitrary bytes.
+func BorrowBuffer(n int) Buffer { return buffers.get(n) }
+
+// Region returns b as a region, whose release returns b to the pool.
+func (b Buffer) Region() Region {
+	return Region{Source: b, Len: len(b), Release: func() { buffers.put(b) }}
+}
+
+// Send implements Source.
+func (b Buffer) Send(_ context.Context, write func([]byte) error) error { return write(b) }
+
 // Reply is a response being built: encoded bytes interleaved with file regions.
 type Reply struct {
 	// Buf holds the encoded bytes, starting with the frame length and the response header. Encoders

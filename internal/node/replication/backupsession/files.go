@@ -6,6 +6,7 @@ import (
 	"io"
 	"io/fs"
 	"path/filepath"
+	"slices"
 
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/proto/backupctl"
@@ -51,8 +52,9 @@ func ListFiles(fsys env.FS, dir string) (l backupctl.Listing, err error) {
 }
 
 // ReadFile returns ReadBytesMax bytes from position on of a file of the log in dir, or fewer at the
-// end of the file. It rejects the names of files that a backup does not contain.
-func ReadFile(fsys env.FS, dir, name string, position int64) ([]byte, error) {
+// end of the file. It rejects the names of files that a backup does not contain. The result
+// overwrites buf if that has the capacity.
+func ReadFile(fsys env.FS, dir, name string, position int64, buf []byte) ([]byte, error) {
 	if !isBackedUp(name) || position < 0 {
 		return nil, fmt.Errorf("a backup cannot read byte %d of file %q", position, name)
 	}
@@ -68,7 +70,8 @@ func ReadFile(fsys env.FS, dir, name string, position int64) ([]byte, error) {
 	if size <= position {
 		return nil, nil
 	}
-	b := make([]byte, min(size-position, ReadBytesMax))
+	length := int(min(size-position, ReadBytesMax))
+	b := slices.Grow(buf[:0], length)[:length]
 	n, err := f.ReadAt(b, position)
 	if errors.Is(err, io.EOF) { // a follower has truncated the end of its log
 		err = nil

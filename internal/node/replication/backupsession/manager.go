@@ -91,10 +91,11 @@ func (m *Manager) Stop() {
 }
 
 // Serve executes a request of an authorized caller. It blocks for at most a few seconds.
-func (m *Manager) Serve(ctx context.Context, req backupctl.Request) backupctl.Response {
+// The Data of OpRead overwrites buf if that has the capacity.
+func (m *Manager) Serve(ctx context.Context, req backupctl.Request, buf []byte) backupctl.Response {
 	ctx, cancel := env.WithTimeout(ctx, m.opt.Env.Clock, waitMax)
 	defer cancel()
-	resp, err := m.serve(ctx, req)
+	resp, err := m.serve(ctx, req, buf)
 	if err == nil {
 		return resp
 	}
@@ -106,7 +107,7 @@ func (m *Manager) Serve(ctx context.Context, req backupctl.Request) backupctl.Re
 	return resp
 }
 
-func (m *Manager) serve(ctx context.Context, req backupctl.Request) (resp backupctl.Response, err error) {
+func (m *Manager) serve(ctx context.Context, req backupctl.Request, buf []byte) (resp backupctl.Response, err error) {
 	switch req.Op {
 	case backupctl.OpOpen:
 		resp.Session, err = m.openSession(ctx)
@@ -133,7 +134,7 @@ func (m *Manager) serve(ctx context.Context, req backupctl.Request) (resp backup
 	case backupctl.OpList:
 		resp.Listing, err = s.list(req.Log)
 	case backupctl.OpRead:
-		resp.Data, err = s.read(req.Log, req.File, req.Position)
+		resp.Data, err = s.read(req.Log, req.File, req.Position, buf)
 	case backupctl.OpRelease:
 		if req.Corruption != "" { // the tool has found the log corrupt while copying it
 			s.reportCorruption(req.Log, req.Corruption)

@@ -30,10 +30,10 @@ func TestAbandonedSessionEnds(t *testing.T) {
 		b := &idleBroker{}
 		m := NewManager(Options{Env: env.Real(), Logger: slog.New(slog.DiscardHandler), Metadata: b, Markers: b})
 		defer m.Stop()
-		id := m.Serve(t.Context(), backupctl.Request{Op: backupctl.OpOpen}).Session
+		id := m.Serve(t.Context(), backupctl.Request{Op: backupctl.OpOpen}, nil).Session
 		expect := func(op backupctl.Op, succeeds bool, pauses int32) {
 			t.Helper()
-			resp := m.Serve(t.Context(), backupctl.Request{Op: op, Session: id})
+			resp := m.Serve(t.Context(), backupctl.Request{Op: op, Session: id}, nil)
 			if (resp.Error == "") != succeeds || b.pauses.Load() != pauses {
 				t.Errorf("%s: error %q, %d pauses", op, resp.Error, b.pauses.Load())
 			}
@@ -49,11 +49,12 @@ func TestAbandonedSessionEnds(t *testing.T) {
 		time.Sleep(IdleTimeout + time.Second)
 		expect(backupctl.OpKeepAlive, false, 0)
 
-		id = m.Serve(t.Context(), backupctl.Request{Op: backupctl.OpOpen}).Session
+		id = m.Serve(t.Context(), backupctl.Request{Op: backupctl.OpOpen}, nil).Session
 		expect(backupctl.OpPause, true, 1)
 		expect(backupctl.OpClose, true, 0)
 		for i := range sessionsMax + 1 {
-			if resp := m.Serve(t.Context(), backupctl.Request{Op: backupctl.OpOpen}); (resp.Error == "") != (i < sessionsMax) {
+			resp := m.Serve(t.Context(), backupctl.Request{Op: backupctl.OpOpen}, nil)
+			if (resp.Error == "") != (i < sessionsMax) {
 				t.Errorf("session %d: error %q", i, resp.Error)
 			}
 		}
@@ -73,11 +74,11 @@ func TestOnlyFilesOfTheLogCanBeRead(t *testing.T) {
 			}
 		}
 	}
-	if b, err := ReadFile(fsys, "/data/a-0", segment, 1); string(b) != "bc" || err != nil {
+	if b, err := ReadFile(fsys, "/data/a-0", segment, 1, nil); string(b) != "bc" || err != nil {
 		t.Errorf("read %q, %v", b, err)
 	}
 	for _, name := range []string{"notes", "../b-0/" + segment, ""} {
-		if b, err := ReadFile(fsys, "/data/a-0", name, 0); err == nil {
+		if b, err := ReadFile(fsys, "/data/a-0", name, 0, nil); err == nil {
 			t.Errorf("read %q from %q", b, name)
 		}
 	}

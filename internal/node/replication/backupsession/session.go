@@ -297,9 +297,9 @@ func (s *session) readCheckpoints(p *partition.Partition, listing *backupctl.Lis
 	return err
 }
 
-func (s *session) read(id backupctl.LogID, name string, position int64) (data []byte, err error) {
+func (s *session) read(id backupctl.LogID, name string, position int64, buf []byte) (data []byte, err error) {
 	err = s.withLog(id, func(l pinnedLog) error {
-		data, err = ReadFile(s.opt.Env.FS, l.dir, name, position)
+		data, err = ReadFile(s.opt.Env.FS, l.dir, name, position, buf)
 		return err
 	})
 	return data, err
