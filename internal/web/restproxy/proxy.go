@@ -72,6 +72,7 @@ type Proxy struct {
 	largeRecords *fair.Turns
 	schemaCaches schemaCaches
 	builders     sync.Pool // of *record.Builder
+	sizes        sizeEstimates
 
 	running context.Context // ends with Close
 	stop    context.CancelCauseFunc

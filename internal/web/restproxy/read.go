@@ -223,34 +223,74 @@ func (r *reader) sources(ctx context.Context) (sources []topicPartition, err err
 	return sources, nil
 }
 
-// fetch implements poller.
+// fetch implements poller. It asks for as many bytes as the page is likely to need. If they prove
+// too few, a fetch of the full size follows, so a wrong estimate never shortens a page.
 func (r *reader) fetch(ctx context.Context, sources []topicPartition, wait time.Duration) (bool, error) {
+	sizes := r.rq.proxy.sizes.of(sources[0].topic.id)
+	for bytesMax := sizes.fetchBytes(r.recordsMax); ; bytesMax = fetchBytesMax {
+		answer, err := r.rq.client.askLeader(ctx, sources, r.newFetchRequest(sources, wait, bytesMax))
+		if err != nil {
+			return r.page.count > 0, err
+		}
+		resp := answer.(*kmsg.FetchResponse)
+		if len(resp.Topics) == 0 && resp.ThrottleMillis > 0 && r.page.count == 0 {
+			return false, r.rq.awaitConsumerQuota(ctx)
+		}
+		sizes.observe(resp)
+		isDone, err := r.collectAll(ctx, sources[0], resp)
+		mayFetchMore := err == nil && bytesMax < fetchBytesMax && resp.ThrottleMillis == 0
+		if !mayFetchMore || r.isPageFull() || !r.hasBacklog(resp) {
+			return isDone, err
+		}
+		wait = 0
+	}
+}
+
+func (r *reader) isPageFull() bool {
+	return r.page.count == r.recordsMax || len(r.page.text) >= pageBytesMax
+}
+
+// hasBacklog reports whether a partition of resp has readable offsets from the position on.
+func (r *reader) hasBacklog(resp *kmsg.FetchResponse) bool {
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			end := p.HighWatermark
+			if r.isolation == admin.ReadCommitted {
+				end = p.LastStableOffset
+			}
+			if r.position[p.Partition] < end {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func (r *reader) newFetchRequest(sources []topicPartition, wait time.Duration, bytesMax int32) *kmsg.FetchRequest {
 	fetched := kmsg.FetchRequestTopic{Topic: r.name, TopicID: sources[0].topic.id}
 	for _, s := range sources {
 		p := kmsg.NewFetchRequestTopicPartition()
 		p.Partition = s.partition
 		p.FetchOffset = r.position[s.partition]
-		p.PartitionMaxBytes = fetchBytesMax
+		p.PartitionMaxBytes = bytesMax
 		fetched.Partitions = append(fetched.Partitions, p)
 	}
 	req := kmsg.NewPtrFetchRequest()
 	req.MaxWaitMillis = int32(wait.Milliseconds())
 	req.MinBytes = 1
-	req.MaxBytes = fetchBytesMax
+	req.MaxBytes = bytesMax
 	req.IsolationLevel = r.isolation
 	req.Topics = []kmsg.FetchRequestTopic{fetched}
-	answer, err := r.rq.client.askLeader(ctx, sources, req)
-	if err != nil {
-		return false, err
-	}
-	resp := answer.(*kmsg.FetchResponse)
-	if len(resp.Topics) == 0 && resp.ThrottleMillis > 0 {
-		return false, r.rq.awaitConsumerQuota(ctx)
-	}
-	failure := sources[0].failure(resp.ErrorCode)
+	return req
+}
+
+// collectAll adds the records of resp to the page, and reports whether that can be sent. first is
+// the first partition of the request.
+func (r *reader) collectAll(ctx context.Context, first topicPartition, resp *kmsg.FetchResponse) (bool, error) {
+	failure := first.failure(resp.ErrorCode)
 	for _, t := range resp.Topics {
 		for i := range t.Partitions {
-			err := r.collect(ctx, topicPartition{sources[0].topic, t.Partitions[i].Partition}, &t.Partitions[i])
+			err := r.collect(ctx, topicPartition{first.topic, t.Partitions[i].Partition}, &t.Partitions[i])
 			// An error that no retry cures fails the request, whose client keeps its old position.
 			// Any other is reported only if there are no records, so a busy partition can hide it.
 			if err != nil && toAPIError(err).Code != codeUnavailable {
@@ -308,7 +348,7 @@ func (r *reader) fill(ctx context.Context, p *kmsg.FetchResponseTopicPartition) 
 	var t turn
 	var formatErr error
 	visit := func(record admin.Record) bool {
-		if r.page.count == r.recordsMax || len(r.page.text) >= pageBytesMax {
+		if r.isPageFull() {
 			return false
 		}
 		isPaused = t.isOver()
