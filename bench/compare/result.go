@@ -74,7 +74,8 @@ type result struct {
 	Subjects []string `json:"subjects"`
 	Rows     []*row   `json:"rows"`
 
-	Warmups subject.Warmups `json:"kafka_warmups"`
+	CongestionControl string          `json:"congestion_control"`
+	Warmups           subject.Warmups `json:"kafka_warmups"`
 }
 
 func newResult(o *options, subjects []*subject.Subject) *result {
@@ -150,6 +151,7 @@ func (r *result) Failed() bool {
 func (r *result) WriteTable(out io.Writer) error {
 	fmt.Fprintf(out, "%d CPUs, %s, Kafka's heap %s, medians of %d\n", r.CPUs, r.Platform, r.Heap, r.Reps)
 	fmt.Fprintln(out, r.Disk)
+	fmt.Fprintln(out, "TCP's congestion control is", r.CongestionControl)
 	fmt.Fprint(out, "GB and MB are 10^9 and 10^6 bytes of record batches before compression\n\n")
 	r.Warmups.Write(out)
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)

@@ -28,6 +28,7 @@ Usage:
 Examples:
   go run ./bench compare -quick
   go run ./bench compare -tls
+  go run ./bench compare -cubic -workloads fetch
   go run ./bench compare -only moldau,floor -workloads produce,fetch
   go run ./bench compare -o json >bench.json
 
@@ -42,6 +43,7 @@ type options struct {
 	mib            int
 	warmup         time.Duration
 	tls            bool
+	cubic          bool
 }
 
 // Run runs the benchmark. It returns 0 on success, 1 on failure and 2 on a usage error.
@@ -52,6 +54,9 @@ func Run(args []string, stdout, stderr io.Writer) int {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+	if o.cubic {
+		return runWithCubic(ctx, args, stdout, stderr)
+	}
 	r, err := measure(ctx, o, stderr)
 	code = o.PrintResult(r, err, stdout, stderr)
 	if err == nil && o.chartPath != "" {
@@ -88,6 +93,7 @@ func parse(args []string, stdout, stderr io.Writer) (*options, int) {
 	o.StringVar(&o.chartPath, "chart", "", "also write an SVG chart of CPU and memory usage to this file")
 	o.StringVar(&o.baseline, "baseline", "", "path of another Moldau binary, to compare with")
 	o.BoolVar(&o.tls, "tls", false, "start Moldau and Kafka with TLS, and run the tls- workloads instead of the others")
+	o.BoolVar(&o.cubic, "cubic", false, "run in a network namespace whose TCP congestion control is CUBIC")
 	o.IntVar(&o.mib, "mib", 1024, "MiB written by each produce workload, before compression")
 	o.DurationVar(&o.warmup, "warmup", subject.DefaultWarmupLimit, subject.WarmupUsage)
 	const limits = "-mib must be at least 1, and the floor has no TLS"
@@ -141,6 +147,9 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 		subjects = append(subjects, s)
 	}
 	r := newResult(o, subjects)
+	if r.CongestionControl, err = subject.CongestionControl(); err != nil {
+		return nil, fmt.Errorf("find TCP's congestion control: %w", err)
+	}
 	start := time.Now()
 	runs, done := len(chosen)*o.Reps*len(subjects), 0
 	for _, w := range chosen {

@@ -59,24 +59,25 @@ func (p *Process) Stop() {
 // clockTick is the unit of CPU times in /proc on all current Linux systems.
 const clockTick = 10 * time.Millisecond
 
-// CPUTime returns the process's user and system time, with a resolution of 10 ms. It requires
-// Linux.
+// CPUTime returns the process's user and system time. It requires Linux.
 func (p *Process) CPUTime() (time.Duration, error) { return cpuTime(p.PID) }
 
-func cpuTime(pid int) (time.Duration, error) {
+// ChildrenCPUTime returns the user and system time of those children of a process that have ended,
+// with a resolution of 10 ms. It requires Linux.
+func ChildrenCPUTime(pid int) (time.Duration, error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return 0, fmt.Errorf("CPU time of process %d: %w", pid, err)
 	}
 	// Skip the parenthesized name, which may contain any character. What follows starts with field
-	// 3 of proc_pid_stat(5), in which utime is field 14 and stime field 15.
-	const utime, stime = 14 - 3, 15 - 3
+	// 3 of proc_pid_stat(5), in which cutime is field 16 and cstime field 17.
+	const cutime, cstime = 16 - 3, 17 - 3
 	f := bytes.Fields(text[bytes.LastIndexByte(text, ')')+1:])
-	if len(f) <= stime {
+	if len(f) <= cstime {
 		return 0, fmt.Errorf("CPU time of process %d: %q", pid, text)
 	}
-	user, err1 := strconv.ParseInt(string(f[utime]), 10, 64)
-	system, err2 := strconv.ParseInt(string(f[stime]), 10, 64)
+	user, err1 := strconv.ParseInt(string(f[cutime]), 10, 64)
+	system, err2 := strconv.ParseInt(string(f[cstime]), 10, 64)
 	if err1 != nil || err2 != nil {
 		return 0, fmt.Errorf("CPU time of process %d: %q", pid, text)
 	}
