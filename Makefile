@@ -203,6 +203,8 @@ bench: ## benchmark Moldau against Apache Kafka and the hardware limit
 	$(GO) run ./bench sustained $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench sustained -nodes 3 -rate 20 $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench tier $(filter -quick,$(BENCHFLAGS))
+	$(GO) run ./bench interfaces $(filter -quick,$(BENCHFLAGS))
+	$(GO) run ./bench compare -cubic -workloads fetch $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench compare -tls $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench compare -sync both -only moldau,kafka -workloads produce $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench compare $(BENCHFLAGS)

@@ -12,6 +12,7 @@ import (
 	"github.com/moldau/moldau/bench/deployment"
 	"github.com/moldau/moldau/bench/distance"
 	"github.com/moldau/moldau/bench/groups"
+	"github.com/moldau/moldau/bench/interfaces"
 	"github.com/moldau/moldau/bench/mirror"
 	"github.com/moldau/moldau/bench/nexmark"
 	"github.com/moldau/moldau/bench/postgres"
@@ -99,6 +100,11 @@ func benchmarks() []benchmark {
 			name:    "tier",
 			summary: "tiered storage on a real S3 server",
 			run:     tier.Run,
+		},
+		{
+			name:    "interfaces",
+			summary: "the CPU of commands and HTTP routes, against the tools that they replace",
+			run:     interfaces.Run,
 		},
 		{
 			name:    "start",
