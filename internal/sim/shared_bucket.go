@@ -410,7 +410,7 @@ func (b *tenantBroker) keepOwnership() {
 func (b *tenantBroker) advance(owners *staterecord.Owners) {
 	s := b.cluster.s
 	random := ident.NewUUID(s.fill) // the heartbeat's nonce, and for the first one also the owner's ID
-	change := b.keeper.Next(b.image(), owners, random, 0 /* writeTime */, sharedGrace.Milliseconds())
+	change := b.keeper.Next(b.image(), owners, b.Now(), random, 0 /* writeTime */, sharedGrace.Milliseconds())
 	b.changeOwner(change, func() {
 		if b.image().Heartbeat() != change.Next {
 			b.keepOwnership()

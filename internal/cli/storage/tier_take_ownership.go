@@ -27,7 +27,8 @@ Topics are read-only after a restore or a recovery of the quorum, in a cluster t
 a copy of another's disks, and after another cluster has taken them over.
 
 The command first watches the heartbeats of the present owner in the bucket, by default
-for 35 seconds, and refuses if it sees one. If the former owner runs again later, the topics
+for 35 seconds, or four minutes if that owner was idle, and refuses if it sees one.
+If the former owner runs again later, the topics
 become read-only there. The former owner may only have been unable to reach the bucket, so
 this cluster deletes no objects for moldau.remote.storage.deletion.grace.ms, by default a day.
 Until then, you can undo the takeover: run this command with --keep-local on the former owner.

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/staterecord"
@@ -41,6 +42,9 @@ type Keeper struct {
 	// last is the newest heartbeat in the metadata, and lastAt is when the broker saw it.
 	last   staterecord.Heartbeat
 	lastAt time.Time
+	// offset is that of the last image. activeAt is its last change other than a heartbeat, or the last Wake.
+	offset   moldau.Offset
+	activeAt time.Time
 	// confirmed is the owner of a heartbeat that was committed after the start and has passed rule 2.
 	confirmed ident.UUID
 }
@@ -54,6 +58,8 @@ func NewKeeper(im *metadata.Image, now time.Time, interval time.Duration) *Keepe
 		k.trustedAt = now.Add(startDelay(k.inherited))
 	}
 	k.last = k.inherited
+	k.offset = im.Offset()
+	k.activeAt = now
 	k.inheritsObjects = hasObjects(im)
 	return k
 }
@@ -63,7 +69,10 @@ func (k *Keeper) Observe(im *metadata.Image, now time.Time) {
 	if h := im.Heartbeat(); h != k.last {
 		k.last = h
 		k.lastAt = now
+	} else if im.Offset() != k.offset {
+		k.activeAt = now
 	}
+	k.offset = im.Offset()
 }
 
 // Plan is the work that follows from a listing, in the order of the fields.
@@ -124,7 +133,7 @@ func (k *Keeper) Plan(im *metadata.Image, listing *staterecord.Owners, now time.
 		return p
 	}
 	if own != k.inherited {
-		p.Wait = k.lastAt.Add(k.interval).Sub(now)
+		p.Wait = k.lastAt.Add(k.pauseAfter(own, now)).Sub(now)
 	}
 	p.Advance = p.Wait <= 0
 	return p
@@ -172,14 +181,15 @@ func (k *Keeper) rival(
 // writeTime is the duration of the broker's last write: observers must wait longer for an owner whose
 // store is slow. graceMs is the configured length of a grace period.
 func (k *Keeper) Next(
-	im *metadata.Image, listing *staterecord.Owners, random ident.UUID, writeTime time.Duration, graceMs int64,
+	im *metadata.Image, listing *staterecord.Owners, now time.Time,
+	random ident.UUID, writeTime time.Duration, graceMs int64,
 ) *staterecord.OwnerChange {
 	own := im.Heartbeat()
 	next := staterecord.Heartbeat{
 		Owner:      own.Owner,
 		Sequence:   own.Sequence + 1,
 		Nonce:      binary.BigEndian.Uint64(random[8:]), // any 8 random bytes
-		IntervalMs: (k.interval + writeTime).Milliseconds(),
+		IntervalMs: k.announcement(now, writeTime).Milliseconds(),
 	}
 	if own.Owner.IsZero() {
 		next.Owner = random
@@ -190,7 +200,7 @@ func (k *Keeper) Next(
 	grace := staterecord.GraceStep{
 		FollowsGap: isFirstSinceStart && k.inheritsObjects,
 		Disputed:   slices.Contains(listing.Disputes, next.Owner),
-		ElapsedMs:  k.interval.Milliseconds(), // not measured, so a pause does not use up the period
+		ElapsedMs:  k.elapsedSince(own, now).Milliseconds(),
 		LengthMs:   graceMs,
 	}
 	return &staterecord.OwnerChange{Owner: own.Owner, Next: next, Grace: grace}
@@ -199,7 +209,8 @@ func (k *Keeper) Next(
 // Permits reports whether the broker may write and delete objects of a topic, as of the listing.
 func (k *Keeper) Permits(im *metadata.Image, listing *staterecord.Owners, topic ident.TopicID) bool {
 	_, state := ownClaim(im, listing, topic)
-	return im.Owns(topic) && state == claimHeld && k.IsConfirmed(im) && !k.isContested(im, listing, topic)
+	isAwake := !IsIdle(LastHeartbeat(listing, im.Heartbeat().Owner))
+	return isAwake && im.Owns(topic) && state == claimHeld && k.IsConfirmed(im) && !k.isContested(im, listing, topic)
 }
 
 // IsConfirmed reports whether a listing has shown that the broker does not belong to a copy.

@@ -86,7 +86,7 @@ func TestKeeperDefersDeletionsAfterAnUpgrade(t *testing.T) {
 		if got := k.DefersDeletions(im, 1); got != want {
 			t.Errorf("without a heartbeat, DefersDeletions is %v, want %v", got, want)
 		}
-		if got := k.Next(im, &staterecord.Owners{}, ident.UUID{1}, 0, 1).Grace.FollowsGap; got != want {
+		if got := k.Next(im, &staterecord.Owners{}, time.Unix(0, 0), ident.UUID{1}, 0, 1).Grace.FollowsGap; got != want {
 			t.Errorf("for the first heartbeat, FollowsGap is %v, want %v", got, want)
 		}
 	}

@@ -132,6 +132,9 @@ func (g *guard) check(owners listing, topic ident.TopicID) (<-chan struct{}, err
 		owners = g.mu.listing
 	}
 	im, keeper := g.m.image.Load(), g.mu.keeper
+	if keeper != nil {
+		keeper.Wake(g.m.Env.Clock.Now())
+	}
 	switch {
 	case !im.Owns(topic):
 		return nil, errReadOnly

@@ -2,6 +2,7 @@ package tier
 
 import (
 	"fmt"
+	"math"
 	"strings"
 	"time"
 
@@ -41,11 +42,20 @@ func (g *guard) start() {
 // publishImage stores im in Manager.image. The keeper sees it in the same step.
 func (g *guard) publishImage(im *metadata.Image) {
 	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.m.image.Store(im)
+	old := g.m.image.Swap(im)
 	if g.mu.keeper != nil {
 		g.mu.keeper.Observe(im, g.m.Env.Clock.Now())
 	}
+	g.mu.Unlock()
+	if endsIdleness := tier.IsIdle(im.Heartbeat()) && im.Heartbeat() == old.Heartbeat(); endsIdleness {
+		g.m.heartbeats.schedule(struct{}{}, atOnce)
+	}
+}
+
+// isIdle reports whether the cluster writes idle heartbeats, whose listings succeed.
+func (g *guard) isIdle() bool {
+	_, isListed := g.recentListing(math.MaxInt64, tier.IdleInterval+g.interval)
+	return isListed && tier.IsIdle(g.m.image.Load().Heartbeat())
 }
 
 // keepOwnership is the heartbeat task. Every broker runs it while the cluster can own objects,
@@ -83,8 +93,9 @@ func (g *guard) runPlan() (again time.Duration, err error) {
 	}
 	g.mu.Lock()
 	im := g.m.image.Load()
-	plan := keeper.Plan(im, owners.Owners, g.m.Env.Clock.Now())
-	proposal := keeper.Next(im, owners.Owners, ident.NewUUID(g.m.Env.Rand), g.writeTime, g.m.graceMs.Load())
+	now := g.m.Env.Clock.Now()
+	plan := keeper.Plan(im, owners.Owners, now)
+	proposal := keeper.Next(im, owners.Owners, now, ident.NewUUID(g.m.Env.Rand), g.writeTime, g.m.graceMs.Load())
 	// Confirmed means that a listing has shown that this cluster is no copy of another one.
 	isConfirmed := keeper.IsConfirmed(im)
 	g.mu.Unlock()
@@ -116,6 +127,8 @@ func (g *guard) runPlan() (again time.Duration, err error) {
 	switch {
 	case hasWritten || (plan.Advance && !isConfirmed):
 		return confirmationPause, nil
+	case plan.Advance && tier.IsIdle(g.m.image.Load().Heartbeat()):
+		return tier.IdleInterval - g.writeTime, nil
 	case plan.Advance:
 		return max(g.interval-g.writeTime, 0), nil // the write has used a part of the interval
 	case plan.Wait == 0: // no topic needs heartbeats
@@ -231,10 +244,11 @@ func (g *guard) observeHeartbeat(im *metadata.Image) {
 	g.mu.Lock()
 	isConfirmed := g.mu.keeper != nil && g.mu.keeper.IsConfirmed(im)
 	g.mu.Unlock()
-	if isConfirmed {
-		g.m.heartbeats.schedule(struct{}{}, g.interval)
-	} else {
+	switch {
+	case !isConfirmed:
 		g.m.heartbeats.schedule(struct{}{}, confirmationPause)
+	case !tier.IsIdle(im.Heartbeat()): // an idle heartbeat permits nothing, so no listing must confirm it
+		g.m.heartbeats.schedule(struct{}{}, g.interval)
 	}
 }
 

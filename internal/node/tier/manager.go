@@ -282,7 +282,7 @@ func (m *Manager) runPass() {
 			m.verifications.schedule(p, atOnce)
 		}
 	}
-	if tiered {
+	if tiered && !m.guard.isIdle() { // a failed heartbeat schedules a probe
 		m.probes.schedule(struct{}{}, atOnce)
 	}
 	var expired []metadata.RemoteLogChange
