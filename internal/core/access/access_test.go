@@ -3,6 +3,7 @@ package access
 import (
 	"fmt"
 	"net/netip"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -262,6 +263,21 @@ func TestDecideDoesNotAllocate(t *testing.T) {
 	var d Decision
 	if n := testing.AllocsPerRun(100, func() { d = p.Decide(x, a) }); n > 0 || !d.Allowed {
 		t.Errorf("%v allocations, decision %+v", n, d)
+	}
+}
+
+func TestChangeCopiesFewACLsOfItsResource(t *testing.T) {
+	device := func(i int) ACL { return topicACL(Allow, fmt.Sprint("User:device-", i), Write, Literal, "t", Wildcard) }
+	var x Index
+	for i := range 30_000 {
+		x = x.Add(device(i))
+	}
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	x = x.Remove(device(7)).Add(device(-1))
+	runtime.ReadMemStats(&after)
+	if bytes := after.TotalAlloc - before.TotalAlloc; bytes > 30_000 {
+		t.Errorf("two changes have allocated %d bytes", bytes)
 	}
 }
 

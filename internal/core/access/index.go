@@ -1,10 +1,13 @@
 package access
 
 import (
+	"cmp"
 	"iter"
 	"net/netip"
 	"slices"
 	"strings"
+
+	"github.com/moldau/moldau/internal/core/metadata/tree"
 )
 
 // Index is an immutable set of ACLs. The zero value is empty. Two indexes that compare equal
@@ -12,7 +15,8 @@ import (
 //
 // It is a radix tree of resource names for each resource type. One walk along a name visits the
 // ACLs of all its prefixes and of the name itself, so the cost of a decision depends on the length
-// of the name and hardly on the number of ACLs. Add and Remove copy only the nodes on that path.
+// of the name and hardly on the number of ACLs. Add and Remove copy only the nodes on that path,
+// and O(log n) of the ACLs of one name.
 type Index struct {
 	roots [User + 1]*node // by resource type, of which User is the highest
 }
@@ -21,8 +25,8 @@ type Index struct {
 // root's label is empty.
 type node struct {
 	label             string
-	literal, prefixed []*entry // sorted by Compare, and therefore by principal
-	initials          string   // the first byte of each child's label, in ascending order
+	literal, prefixed entries
+	initials          string // the first byte of each child's label, in ascending order
 	children          []*node
 }
 
@@ -32,28 +36,43 @@ type entry struct {
 	hosts netip.Prefix
 }
 
+// entries holds the ACLs of one resource pattern, in the order of Compare and therefore by principal.
+type entries = tree.Map[entryKey, *entry]
+
+// entryKey has the fields in which the ACLs of one resource pattern differ.
+type entryKey struct {
+	principal, host string
+	operation       Operation
+	permission      Permission
+}
+
+func keyOf(a ACL) entryKey { return entryKey{a.Principal, a.Host, a.Operation, a.Permission} }
+
+func compareKeys(a, b entryKey) int {
+	if order := strings.Compare(a.principal, b.principal); order != 0 {
+		return order
+	}
+	return cmp.Or(strings.Compare(a.host, b.host),
+		cmp.Compare(a.operation, b.operation), cmp.Compare(a.permission, b.permission))
+}
+
 // Add returns an index that also contains a, whose resource type must be known.
 func (ix Index) Add(a ACL) Index {
-	return ix.update(a, func(list []*entry, i int, found bool) []*entry {
-		if found {
-			return list
+	return ix.update(a, func(list entries) entries {
+		if tree.Len(list) == 0 {
+			list = tree.New[entryKey, *entry](compareKeys)
 		}
-		return slices.Concat(list[:i], []*entry{{a, ParseHost(a.Host)}}, list[i:])
+		return tree.Set(list, keyOf(a), &entry{a, ParseHost(a.Host)})
 	})
 }
 
 // Remove returns an index that does not contain a, whose resource type must be known.
 func (ix Index) Remove(a ACL) Index {
-	return ix.update(a, func(list []*entry, i int, found bool) []*entry {
-		if !found {
-			return list
-		}
-		return slices.Concat(list[:i], list[i+1:])
-	})
+	return ix.update(a, func(list entries) entries { return tree.Remove(list, keyOf(a)) })
 }
 
-// update replaces the list to which a belongs with the result of change. i is a's position in it.
-func (ix Index) update(a ACL, change func(list []*entry, i int, found bool) []*entry) Index {
+// update replaces the list to which a belongs with the result of change.
+func (ix Index) update(a ACL, change func(entries) entries) Index {
 	root := ix.roots[a.Resource]
 	if root == nil {
 		root = new(node)
@@ -63,14 +82,9 @@ func (ix Index) update(a ACL, change func(list []*entry, i int, found bool) []*e
 		if a.Pattern == Prefixed {
 			list = &n.prefixed
 		}
-		i, found := search(*list, a)
-		*list = change(*list, i, found)
+		*list = change(*list)
 	})
 	return ix
-}
-
-func search(list []*entry, a ACL) (int, bool) {
-	return slices.BinarySearchFunc(list, a, func(e *entry, a ACL) int { return Compare(e.ACL, a) })
 }
 
 // update returns a copy of n in which change has modified a copy of the descendant at path. It
@@ -116,7 +130,7 @@ func (n *node) split(path string) *node {
 // compact returns nil for an empty leaf, and merges an empty node with its only child.
 func (n *node) compact() *node {
 	switch {
-	case len(n.literal)+len(n.prefixed) > 0 || len(n.children) > 1:
+	case tree.Len(n.literal)+tree.Len(n.prefixed) > 0 || len(n.children) > 1:
 		return n
 	case len(n.children) == 0:
 		return nil
@@ -147,8 +161,8 @@ func (n *node) find(path string) *node {
 
 // applicable iterates over the lists of ACLs that apply to a resource, from the least to the most
 // specific pattern. A list may be empty.
-func (ix *Index) applicable(r Resource, name string) iter.Seq[[]*entry] {
-	return func(yield func([]*entry) bool) {
+func (ix *Index) applicable(r Resource, name string) iter.Seq[entries] {
+	return func(yield func(entries) bool) {
 		n := ix.roots[r]
 		// A literal ACL with the name "*" applies to every resource of the type.
 		if wildcard := n.find(Wildcard); wildcard != nil && !yield(wildcard.literal) {
@@ -168,17 +182,28 @@ func (ix *Index) applicable(r Resource, name string) iter.Seq[[]*entry] {
 	}
 }
 
-// walk yields the entries of n and its descendants in the order of Compare. n may be nil.
-func (n *node) walk(yield func(*entry) bool) bool {
+// walk yields the entries of n and its descendants in the order of Compare, or only those of principal
+// if that is not nil. n may be nil.
+func (n *node) walk(principal *string, yield func(*entry) bool) bool {
 	if n == nil {
 		return true
 	}
-	stops := func(e *entry) bool { return !yield(e) }
-	if slices.ContainsFunc(n.literal, stops) || slices.ContainsFunc(n.prefixed, stops) {
-		return false
+	var first entryKey
+	if principal != nil {
+		first.principal = *principal
+	}
+	for _, list := range [...]entries{n.literal, n.prefixed} {
+		for _, e := range tree.From(list, first) {
+			if principal != nil && e.Principal != *principal {
+				break
+			}
+			if !yield(e) {
+				return false
+			}
+		}
 	}
 	for _, child := range n.children {
-		if !child.walk(yield) {
+		if !child.walk(principal, yield) {
 			return false
 		}
 	}
@@ -196,12 +221,12 @@ func (ix *Index) Select(f Filter) (acls []ACL) {
 	for _, n := range ix.roots {
 		// A Match filter also selects prefixed and wildcard ACLs, which are in other nodes.
 		if f.Name == nil || f.Pattern == Match {
-			n.walk(add)
+			n.walk(f.Principal, add)
 		} else {
 			n = n.find(*f.Name)
 			if n != nil {
 				// Without its children, the node yields only the ACLs with exactly that name.
-				(&node{literal: n.literal, prefixed: n.prefixed}).walk(add)
+				(&node{literal: n.literal, prefixed: n.prefixed}).walk(f.Principal, add)
 			}
 		}
 	}

@@ -3,6 +3,8 @@ package access
 import (
 	"fmt"
 	"slices"
+
+	"github.com/moldau/moldau/internal/core/metadata/tree"
 )
 
 // Policy holds the settings of Kafka's StandardAuthorizer (KIP-801).
@@ -87,14 +89,14 @@ func (p *Policy) decideName(acls *Index, a *Action, name string) Decision {
 	// applicable yields the ACLs that match the name, from the least to the most specific pattern.
 	// Each list is sorted by principal.
 	for list := range acls.applicable(a.Resource, name) {
-		if len(list) == 0 {
+		if tree.Len(list) == 0 {
 			continue
 		}
 		if d.Reason == NoACL {
 			d = Decision{Reason: NoMatchingACL}
 		}
 		for _, principal := range [...]string{WildcardPrincipal, a.Principal} {
-			for _, e := range skipTo(list, principal) {
+			for _, e := range tree.From(list, entryKey{principal: principal}) {
 				if e.Principal != principal {
 					break
 				}
@@ -120,7 +122,7 @@ func (p *Policy) decideName(acls *Index, a *Action, name string) Decision {
 // token may list hundreds of groups, of which a resource has ACLs for few, so it iterates over those.
 func findGroupPermission(acls *Index, a *Action, name string) (found *ACL) {
 	for list := range acls.applicable(a.Resource, name) {
-		for _, e := range skipTo(list, GroupPrefix) {
+		for _, e := range tree.From(list, entryKey{principal: GroupPrefix}) {
 			if !e.IsForGroup() {
 				break
 			}
@@ -130,19 +132,6 @@ func findGroupPermission(acls *Index, a *Action, name string) (found *ACL) {
 		}
 	}
 	return found
-}
-
-// skipTo drops the entries that are sorted before those of principal.
-func skipTo(list []*entry, principal string) []*entry {
-	low, high := 0, len(list)
-	for low < high {
-		if mid := (low + high) / 2; list[mid].Principal < principal {
-			low = mid + 1
-		} else {
-			high = mid
-		}
-	}
-	return list[low:]
 }
 
 // covers reports whether the entry applies to the operation and the host of a.
@@ -164,7 +153,7 @@ func (p *Policy) decideAnyName(acls *Index, a *Action) Decision {
 	if d.Allowed || d.Reason == MatchingACL {
 		return d
 	}
-	acls.roots[a.Resource].walk(func(e *entry) bool {
+	acls.roots[a.Resource].walk(nil /* principal */, func(e *entry) bool {
 		coversUser := e.Principal == a.Principal || e.Principal == WildcardPrincipal
 		coversPrincipal := coversUser || a.Groups.Includes(e.Principal)
 		if e.Permission == Allow && coversPrincipal && e.covers(a) {
