@@ -82,7 +82,7 @@ func addPartitions(
 	}
 	factor := DefaultReplicationFactor(im, env)
 	if have > 0 {
-		factor = t.Partitions[0].ReplicationFactor()
+		factor = addedPartitionFactor(t)
 	}
 	var added [][]ident.BrokerID
 	if req.Assignment == nil {
@@ -104,6 +104,18 @@ func addPartitions(
 		recs = append(recs, newPartition(im, t.ID, int32(have+i), replicas))
 	}
 	return recs, nil
+}
+
+// addedPartitionFactor returns the replication factor for further partitions of t, which has some. If a
+// reassignment is changing the factor, that is its target, because nothing would change theirs later.
+// Such a change moves a few partitions at a time, which need not include the first.
+func addedPartitionFactor(t *metadata.Topic) int {
+	for _, p := range t.Partitions {
+		if target := len(p.Replicas) - len(p.ReassignmentAndELR().Removing); target != p.ReplicationFactor() {
+			return target
+		}
+	}
+	return t.Partitions[0].ReplicationFactor()
 }
 
 // checkAssignment validates a manual replica assignment. factor is the required number of replicas,

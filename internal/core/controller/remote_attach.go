@@ -161,7 +161,7 @@ func (a *attacher) addPartitions() *apiError {
 	case have >= want:
 		return nil
 	case have > 0:
-		factor = t.Partitions[0].ReplicationFactor()
+		factor = addedPartitionFactor(t)
 	case factor == -1:
 		factor = DefaultReplicationFactor(a.im, a.env)
 	case factor < 1:

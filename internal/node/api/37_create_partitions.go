@@ -3,7 +3,8 @@ package api
 // CreatePartitions (key 37), versions 0–3
 //
 // Behaviour: Increases the partition count of topics. Replica assignments, if given, apply to the
-// new partitions. One request adds at most 10,000 partitions, atomically.
+// new partitions. One request adds at most 10,000 partitions, atomically. While a reassignment changes
+// the topic's replication factor, the new partitions get its target.
 // Differs from Apache: A request above the limit receives an error that explains it; Apache Kafka
 // returns UNKNOWN_SERVER_ERROR. The cluster's own topics, such as __consumer_offsets, get
 // INVALID_PARTITIONS, because their state would be looked for in the wrong partitions.
