@@ -165,6 +165,7 @@ func (op classicOp) persistGroup(assignments map[string][]byte) {
 	for _, m := range op.members {
 		v.Members = append(v.Members, m.toRecord(op.protocol, assignments[m.id]))
 	}
+	op.out.IsLarge = true
 	op.appendRecord(&GroupMetadataRecord{ID: op.id, Value: &v})
 }
 

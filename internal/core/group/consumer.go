@@ -18,6 +18,8 @@ type consumerGroup struct {
 	heartbeatState[*consumer]
 	regexes map[string]*staterecord.RegularExpression // the topics that each expression matches
 	owners  map[ident.TopicID]map[int32]string        // member ID by partition, until it has revoked it
+	// These count what the member records name. A member without an expression counts for "".
+	topicUsers, regexUsers, assignorUsers nameCounts
 }
 
 // consumer is a member of a consumer group. It is immutable: replaying a record replaces it with a
@@ -39,6 +41,9 @@ func newConsumerGroup() *consumerGroup {
 		heartbeatState: newHeartbeatState[*consumer](),
 		regexes:        map[string]*staterecord.RegularExpression{},
 		owners:         map[ident.TopicID]map[int32]string{},
+		topicUsers:     nameCounts{},
+		regexUsers:     nameCounts{},
+		assignorUsers:  nameCounts{},
 	}
 }
 
@@ -49,6 +54,9 @@ func (c *consumerGroup) clone() *consumerGroup {
 	copied.heartbeatState = c.heartbeatState.clone()
 	copied.regexes = maps.Clone(c.regexes)
 	copied.owners = maps.Clone(c.owners)
+	copied.topicUsers = maps.Clone(c.topicUsers)
+	copied.regexUsers = maps.Clone(c.regexUsers)
+	copied.assignorUsers = maps.Clone(c.assignorUsers)
 	return &copied
 }
 
@@ -72,8 +80,11 @@ func (c *consumer) isClassic() bool { return c.Classic != nil }
 
 // staticMember returns the member with the given instance ID, or nil. id may be nil.
 func (c *consumerGroup) staticMember(id *string) *consumer {
+	if id == nil {
+		return nil
+	}
 	for _, m := range c.members { // order does not matter: there is one at most
-		if id != nil && m.Instance != nil && *m.Instance == *id {
+		if m.Instance != nil && *m.Instance == *id {
 			return m
 		}
 	}
@@ -149,7 +160,7 @@ func (c *consumerGroup) replay(r *ConsumerGroupRecord) {
 	case *staterecord.RegularExpression:
 		c.regexes[r.Name] = v
 	case *staterecord.ConsumerMember:
-		c.updateMember(r.Name, func(m *consumer) { m.ConsumerMember = v })
+		c.setMemberRecord(r.Name, v)
 	case *staterecord.TargetAssignment:
 		c.updateMember(r.Name, func(m *consumer) { m.target = assignmentOf(v) })
 	case *staterecord.CurrentAssignment:
@@ -176,7 +187,7 @@ func (c *consumerGroup) replayTombstone(r *ConsumerGroupRecord) {
 	case staterecord.RegularExpressionKind:
 		delete(c.regexes, r.Name)
 	case staterecord.ConsumerMemberKind:
-		c.updateMember(r.Name, func(m *consumer) { m.ConsumerMember = nil })
+		c.setMemberRecord(r.Name, nil)
 	case staterecord.TargetAssignmentKind:
 		c.updateMember(r.Name, func(m *consumer) { m.target = nil })
 	case staterecord.CurrentAssignmentKind:
@@ -187,6 +198,22 @@ func (c *consumerGroup) replayTombstone(r *ConsumerGroupRecord) {
 			m.revoking = nil
 		})
 	}
+}
+
+// setMemberRecord replaces the member record of id by v, which may be nil.
+func (c *consumerGroup) setMemberRecord(id string, v *staterecord.ConsumerMember) {
+	count := func(record *staterecord.ConsumerMember, delta int) {
+		if record != nil {
+			c.topicUsers.add(delta, record.Topics...)
+			c.regexUsers.add(delta, deref(record.Expression))
+			c.assignorUsers.add(delta, deref(record.Assignor))
+		}
+	}
+	c.updateMember(id, func(m *consumer) {
+		count(v, 1)
+		count(m.ConsumerMember, -1)
+		m.ConsumerMember = v
+	})
 }
 
 // updateMember replaces a member with a copy modified by fn. The member is deleted once its member

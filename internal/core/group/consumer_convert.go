@@ -35,6 +35,7 @@ func (op *consumerOp) upgradeFromClassic() *rejection {
 	}
 	// A rejection below discards the records. Deadlines that were set for them expire without
 	// effect.
+	op.out.IsLarge = true
 	op.writeClassicTombstone() // classic stays unchanged until the records are replayed
 	for _, m := range members {
 		info, assigned, err := m.toConsumerMember(classic.protocol, op.cluster)

@@ -70,7 +70,7 @@ func (gs *Groups) HasRegexSubscriber(to rsm.Ticket, id, expression string) Outpu
 }
 
 func (c *consumerGroup) hasRegexSubscriber(expression string) bool {
-	return c.countMembers(func(m *consumer) bool { return deref(m.Expression) == expression }) > 0
+	return c.regexUsers[expression] > 0
 }
 
 // acceptRegex stores the result that came with a heartbeat, unless the group has a current one. It

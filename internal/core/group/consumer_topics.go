@@ -28,17 +28,12 @@ func (c *consumerGroup) subscription(m *consumer) []string {
 // subscribedTopics returns the sorted topics of all members. For a consumer group, the list is always
 // complete.
 func (c *consumerGroup) subscribedTopics() (topics []string, isComplete bool) {
-	var distinct [][]string       // most members have the same subscription
-	for _, m := range c.members { // order does not matter: the names are sorted below
-		names := c.subscription(m)
-		if !slices.ContainsFunc(distinct, func(known []string) bool { return slices.Equal(known, names) }) {
-			distinct = append(distinct, names)
+	topics = c.topicUsers.sorted()
+	for expression, regex := range c.regexes { // order does not matter: the names are sorted below
+		if c.hasRegexSubscriber(expression) {
+			topics = append(topics, regex.Topics...)
 		}
 	}
-	if len(distinct) == 1 {
-		return distinct[0], true
-	}
-	topics = slices.Concat(distinct...)
 	slices.Sort(topics)
 	return slices.Compact(topics), true
 }
@@ -62,26 +57,44 @@ func topicIDs(topics *metadata.Image, names []string) []ident.TopicID {
 	return ids
 }
 
+// subscriptionIDs caches topicIDs, because most members have the same subscription.
+type subscriptionIDs map[string][]ident.TopicID
+
+func (s subscriptionIDs) resolve(topics *metadata.Image, names []string) []ident.TopicID {
+	key := strings.Join(names, "/") // a topic name cannot contain a slash
+	ids, ok := s[key]
+	if !ok {
+		ids = topicIDs(topics, names)
+		s[key] = ids
+	}
+	return ids
+}
+
+func (c *consumer) hasSubscriptionOf(other *consumer) bool {
+	return deref(c.Expression) == deref(other.Expression) && slices.Equal(c.Topics, other.Topics)
+}
+
 // updateTarget runs the assignor and writes the target assignments that changed, followed by the
 // target epoch.
 func (op *consumerOp) updateTarget() {
 	members := op.working.sortedMembers()
 	list := make([]assignor.Member, len(members))
 	partitions := map[ident.TopicID]int32{}
-	idsBySubscription := map[string][]ident.TopicID{} // most members have the same subscription
+	subscriptions := subscriptionIDs{}
 	for i, m := range members {
-		names := op.working.subscription(m)
-		key := strings.Join(names, "/") // a topic name cannot contain a slash
-		ids, ok := idsBySubscription[key]
-		if !ok {
-			ids = topicIDs(op.cluster, names)
-			idsBySubscription[key] = ids
-			for _, id := range ids {
-				partitions[id] = int32(len(op.cluster.TopicByID(id).Partitions))
-			}
+		list[i] = assignor.Member{ID: m.id, Instance: deref(m.Instance), Owned: m.target}
+		if i > 0 && m.hasSubscriptionOf(members[i-1]) {
+			list[i].Topics = list[i-1].Topics
+		} else {
+			list[i].Topics = subscriptions.resolve(op.cluster, op.working.subscription(m))
 		}
-		list[i] = assignor.Member{ID: m.id, Instance: deref(m.Instance), Topics: ids, Owned: m.target}
 	}
+	for _, ids := range subscriptions { // order does not matter: into a map
+		for _, id := range ids {
+			partitions[id] = int32(len(op.cluster.TopicByID(id).Partitions))
+		}
+	}
+	op.out.IsLarge = true
 	assign := assignor.Uniform
 	if op.working.preferredAssignor(op.cfg.Consumers.Assignors) == rangeAssignor {
 		assign = assignor.Range
@@ -103,8 +116,6 @@ const rangeAssignor = "range"
 // preferredAssignor returns the assignor that the most members request. A tie, or no request at
 // all, goes to the earliest in configured.
 func (c *consumerGroup) preferredAssignor(configured []string) string {
-	votes := func(name string) int {
-		return c.countMembers(func(m *consumer) bool { return m.Assignor != nil && *m.Assignor == name })
-	}
-	return slices.MaxFunc(configured, func(a, b string) int { return cmp.Compare(votes(a), votes(b)) })
+	byVotes := func(a, b string) int { return cmp.Compare(c.assignorUsers[a], c.assignorUsers[b]) }
+	return slices.MaxFunc(configured, byVotes)
 }

@@ -120,8 +120,19 @@ func (s *heartbeatState[M]) targetComputedAt() time.Time {
 	return time.UnixMilli(int64(s.target.ComputedAt))
 }
 
+// A run of the assignor visits all members. So that their joins do not cost the square of their number,
+// a group of more than smallGroupMembers has an assignment interval of at least assignorPausePerMember
+// each. That is a tenth of the time between their heartbeats in a rebalance.
+const (
+	smallGroupMembers      = 100
+	assignorPausePerMember = fastIntervalPerMember / 10
+)
+
 // mayRunAssignor reports whether the assignment interval allows a new target assignment.
 func (s *heartbeatState[M]) mayRunAssignor(now time.Time, interval time.Duration) bool {
+	if len(s.members) > smallGroupMembers {
+		interval = max(interval, time.Duration(len(s.members))*assignorPausePerMember)
+	}
 	neverRan := s.target.ComputedAt == 0
 	clockWentBack := now.Before(s.targetComputedAt())
 	intervalPassed := !now.Before(s.targetComputedAt().Add(interval))

@@ -16,7 +16,10 @@ const shareProtocolType = "share"
 
 // shareGroup is the persistent membership of a share group (KIP-932). As in a consumerGroup, each
 // record sets an independent part of it.
-type shareGroup struct{ heartbeatState[*shareMember] }
+type shareGroup struct {
+	heartbeatState[*shareMember]
+	topicUsers nameCounts
+}
 
 // shareMember is a member of a share group. It is immutable: replaying a record replaces it with a
 // modified copy.
@@ -29,7 +32,7 @@ type shareMember struct {
 
 var _ heartbeatMembership = (*shareGroup)(nil)
 
-func newShareGroup() *shareGroup { return &shareGroup{newHeartbeatState[*shareMember]()} }
+func newShareGroup() *shareGroup { return &shareGroup{newHeartbeatState[*shareMember](), nameCounts{}} }
 
 // shareGroup returns the membership if the group is a share group, and otherwise nil.
 func (g *group) shareGroup() *shareGroup {
@@ -37,7 +40,9 @@ func (g *group) shareGroup() *shareGroup {
 	return s
 }
 
-func (s *shareGroup) clone() *shareGroup { return &shareGroup{s.heartbeatState.clone()} }
+func (s *shareGroup) clone() *shareGroup {
+	return &shareGroup{s.heartbeatState.clone(), maps.Clone(s.topicUsers)}
+}
 
 func (s *shareGroup) snapshot() membership { return s.clone() }
 
@@ -58,13 +63,7 @@ func (s *shareGroup) memberProtocolType() string { return shareProtocolType }
 func (s *shareGroup) expiresWhenUnused() bool { return false }
 
 func (s *shareGroup) subscribedTopics() (topics []string, isComplete bool) {
-	names := map[string]bool{}
-	for _, m := range s.members { // order does not matter: the names are sorted below
-		for _, name := range m.Topics {
-			names[name] = true
-		}
-	}
-	return slices.Sorted(maps.Keys(names)), true
+	return s.topicUsers.sorted(), true
 }
 
 // A share group has no committed offsets, and accepts none (G-12). The offsets of every topic
@@ -145,7 +144,7 @@ func (s *shareGroup) replay(r *ShareGroupRecord) {
 	case *staterecord.ShareTargetEpoch:
 		s.target = v.TargetEpoch
 	case *staterecord.ShareMember:
-		s.updateMember(r.Member, func(m *shareMember) { m.ShareMember = v })
+		s.setMemberRecord(r.Member, v)
 	case *staterecord.ShareTarget:
 		s.updateMember(r.Member, func(m *shareMember) { m.target = assignmentOf(&v.TargetAssignment) })
 	case *staterecord.ShareAssignment:
@@ -166,7 +165,7 @@ func (s *shareGroup) replayTombstone(r *ShareGroupRecord) {
 	case staterecord.ShareTargetEpochKind:
 		s.target = staterecord.TargetEpoch{}
 	case staterecord.ShareMemberKind:
-		s.updateMember(r.Member, func(m *shareMember) { m.ShareMember = nil })
+		s.setMemberRecord(r.Member, nil)
 	case staterecord.ShareTargetKind:
 		s.updateMember(r.Member, func(m *shareMember) { m.target = nil })
 	case staterecord.ShareAssignmentKind:
@@ -175,6 +174,19 @@ func (s *shareGroup) replayTombstone(r *ShareGroupRecord) {
 			m.assigned = nil
 		})
 	}
+}
+
+// setMemberRecord replaces the member record of id by v, which may be nil.
+func (s *shareGroup) setMemberRecord(id string, v *staterecord.ShareMember) {
+	s.updateMember(id, func(m *shareMember) {
+		if v != nil {
+			s.topicUsers.add(1, v.Topics...)
+		}
+		if m.ShareMember != nil {
+			s.topicUsers.add(-1, m.Topics...)
+		}
+		m.ShareMember = v
+	})
 }
 
 // updateMember replaces a member with a copy modified by fn. The member is deleted once its member

@@ -241,9 +241,11 @@ func (op *shareOp) addSubscribedPartitions() {
 func (op *shareOp) updateTarget() {
 	members := op.working.sortedMembers()
 	list := make([]assignor.Member, len(members))
+	subscriptions := subscriptionIDs{}
 	for i, m := range members {
-		list[i] = assignor.Member{ID: m.id, Topics: topicIDs(op.cluster, m.Topics), Owned: m.target}
+		list[i] = assignor.Member{ID: m.id, Topics: subscriptions.resolve(op.cluster, m.Topics), Owned: m.target}
 	}
+	op.out.IsLarge = true
 	assign := assignor.Simple
 	if op.isQueue() {
 		assign = assignor.All

@@ -191,6 +191,7 @@ func (op *streamsOp) workload() assignor.Workload {
 
 func (op *streamsOp) writeTarget(id string, tasks assignor.Tasks) {
 	record := tasksRecordOf(tasks, nil /* activeSince */)
+	op.out.IsLarge = true
 	op.write(staterecord.StreamsTargetKind, id, &staterecord.StreamsTarget{StreamsTasks: record})
 }
 

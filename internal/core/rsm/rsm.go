@@ -62,6 +62,9 @@ type Output[R any] struct {
 	// NonAtomic allows records that exceed one batch to be split across several, so a failure may
 	// lose a suffix of them. Without it, such records are rejected.
 	NonAtomic bool
+	// IsLarge marks the records of a whole group, which grow with its members and cannot be split. They
+	// may exceed max.message.bytes, up to a higher limit. Each has a method Group() string.
+	IsLarge bool
 	// Sync makes the records count as committed only once they are on disk, regardless of
 	// flush.messages.
 	Sync bool

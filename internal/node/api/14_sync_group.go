@@ -8,7 +8,8 @@ package api
 // the group's (KIP-559).
 // Differs from Apache: While cooperative consumers are revoking partitions, a member that owns none
 // and is assigned none waits for them for up to 3 seconds. It then receives REBALANCE_IN_PROGRESS
-// in this response instead of in its next heartbeat.
+// in this response instead of in its next heartbeat. A generation may exceed max.message.bytes of
+// __consumer_offsets, up to 16 MiB.
 
 import (
 	"bytes"

@@ -59,6 +59,7 @@ func (b *Broker) reportingComponents() (c status.Components) {
 		c.Add(b.snapshots) // of consistent offsets, for the clusters that mirror this one
 		c.Add(status.MetricsFunc(b.writeFetchSessions))
 		c.Add(groupMetrics{b})
+		c.Add(b.groups)
 		c.Add(b.shares)
 		c.Add(b.deadLetters)
 		c.Add(b.mirrorTasks)

@@ -131,6 +131,8 @@ type Coordinator[M rsm.Machine[R], R rsm.Record] struct {
 	unreadable atomic.Int64
 	// stalled counts the stalled shards, so that a cause that affects all of them is logged once.
 	stalled atomic.Int32
+	// oversized is the last large output that has exceeded its limit, or nil.
+	oversized atomic.Pointer[oversizedOutput]
 }
 
 // concurrentLoadsMax is the number of logs that a coordinator reads at a time.

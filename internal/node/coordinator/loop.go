@@ -197,6 +197,9 @@ func (l *loop[M, R]) appendTxnBatch(s *shard[M, R], ticket rsm.Ticket, build fun
 // split if it is non-atomic, and rejected otherwise.
 func (l *loop[M, R]) applyOutput(s *shard[M, R], ticket rsm.Ticket, out rsm.Output[R]) {
 	limit := s.batchBytesMax()
+	if out.IsLarge {
+		limit = max(limit, largeOutputBytesMax)
+	}
 	// A Tick has no client to reject, and would produce its records again forever. They may exceed
 	// the limit, because only the coordinator enforces it and the partition does not.
 	room := math.MaxInt
@@ -219,11 +222,14 @@ func (l *loop[M, R]) applyOutput(s *shard[M, R], ticket rsm.Ticket, out rsm.Outp
 		return
 	}
 	if size > room {
+		if out.IsLarge {
+			l.coordinator.reportOversized(s.partition.Name.Topic, out.Records[0], limit)
+		}
 		l.failOutput(ticket, out.Replies, &AppendError{errcode.MessageTooLarge,
 			fmt.Errorf("records of at least %d bytes exceed max.message.bytes (%d)", size, limit)})
 		return
 	}
-	if s.batch.Count() > 0 && s.batch.Size()+size > limit {
+	if s.batch.Count() > 0 && s.batch.Size()+size > s.batchBytesMax() {
 		l.flushShard(s)
 		if !s.active {
 			return // the reload has already failed the ticket
