@@ -28,7 +28,8 @@ func TestAllocations(t *testing.T) {
 		Materialized("sums"))
 	CountWindows(twice.GroupByKey(), Hopping(10*time.Millisecond, 5*time.Millisecond, Grace(0)),
 		Materialized("windows"))
-	JoinTable(twice, Source(b, "empty", serde.Int64, serde.Int64).ToTable(), func(n, _ int64) int64 { return n })
+	empty := Source(b, "empty", serde.Int64, serde.Int64).ToTable(LoadByTime())
+	JoinTable(twice, empty, func(n, _ int64) int64 { return n })
 	s := newTestApp(t, b, 1, "numbers", "counts", "empty")
 	const records = 100_000
 	fill := func() {

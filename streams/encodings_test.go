@@ -1,13 +1,18 @@
 package streams
 
 import (
+	"context"
 	"fmt"
+	"os"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/testkit/golden"
+	"github.com/moldau/moldau/streams/internal/cluster"
+	"github.com/moldau/moldau/streams/internal/cluster/memory"
 	"github.com/moldau/moldau/streams/serde"
 )
 
@@ -15,13 +20,8 @@ import (
 // topics, the rows of its engine, and the metadata of its offsets.
 func TestEncodings(t *testing.T) {
 	t.Parallel()
-	s := newTestApp(t, buildEveryKindOfState(), 1, "in", "left", "right")
-	for _, input := range [][2]string{{"right", "a=r@1"}, {"left", "k=a@2"}, {"in", "k=a@3"}, {"left", "k=b@4"}} {
-		s.sendAll(input[0], input[1])
-		s.processAll()
-	}
-
-	all := golden.Encodings{}
+	s := runEveryKindOfState(t)
+	all := golden.Encodings{"offset of a table before its load": offsetBeforeLoad(t)}
 	topics, err := s.cluster.Topics(t.Context())
 	s.must(err)
 	for _, topic := range topics {
@@ -42,6 +42,66 @@ func TestEncodings(t *testing.T) {
 	}
 	s.must(rows.Close())
 	golden.Check(t, all)
+}
+
+// The offsets of 29f1f0bc lack the entries of the checks of tables.
+func TestOffsetsOfAnEarlierReleaseContinue(t *testing.T) {
+	t.Parallel()
+	text, err := os.ReadFile("testdata/offsets-29f1f0bc.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	upgraded, current := runEveryKindOfState(t), runEveryKindOfState(t)
+	upgraded.cluster.EditOffsets(application, func(o *cluster.Offset) {
+		_, rest, ok := strings.Cut(string(text), "offset of "+o.Topic+": ")
+		if !ok {
+			t.Errorf("the file has no offset of %s", o.Topic)
+		}
+		o.Metadata = strings.Fields(rest)[0]
+	})
+	for _, s := range []*testApp{upgraded, current} {
+		s.kill()
+		s.restart()
+		s.sendAll("right", "b=s@5")
+		s.sendAll("right", "b=t@6")
+		s.must(s.cluster.Compact("right"))
+		s.processAll()
+	}
+	const changelog = application + "-joined-changelog"
+	if got, want := upgraded.outputs(changelog), current.outputs(changelog); got != want || got == "" {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func runEveryKindOfState(t *testing.T) *testApp {
+	s := newTestApp(t, buildEveryKindOfState(), 1, "in", "left", "right")
+	for _, input := range [][2]string{{"right", "a=r@1"}, {"left", "k=a@2"}, {"in", "k=a@3"}, {"left", "k=b@4"}} {
+		s.sendAll(input[0], input[1])
+		s.processAll()
+	}
+	return s
+}
+
+// offsetBeforeLoad returns the metadata of a table whose only record has not been fetched.
+func offsetBeforeLoad(t *testing.T) []byte {
+	b := NewBuilder()
+	JoinTable(stringSource(b, "in"), TableSource(b, "rows", serde.String, serde.String), joinWithBar)
+	s := newTestApp(t, b, 1, "in", "rows")
+	s.sendAll("rows", "a=r@1")
+	s.client = withoutFetches{s.cluster}
+	s.kill()
+	s.restart()
+	s.processAll()
+	offsets, err := s.cluster.AllOffsets(t.Context(), application)
+	s.must(err)
+	at := slices.IndexFunc(offsets, func(o cluster.Offset) bool { return o.Topic == "rows" })
+	return []byte(offsets[at].Metadata)
+}
+
+type withoutFetches struct{ *memory.Cluster }
+
+func (withoutFetches) Fetch(context.Context, []cluster.Position, time.Duration) ([]cluster.Fetched, error) {
+	return nil, nil
 }
 
 // buildEveryKindOfState must stay as it is. Give a new kind of state a topology of its own.

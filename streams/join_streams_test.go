@@ -51,7 +51,7 @@ func TestJoinsMatchKafkaStreams(t *testing.T) {
 
 func streamTableJoinTopology(joinType string) *Builder {
 	b := NewBuilder()
-	left, right := stringSource(b, "left"), stringSource(b, "right").ToTable()
+	left, right := stringSource(b, "left"), stringSource(b, "right").ToTable(LoadByTime())
 	if joinType == "inner" {
 		JoinTable(left, right, func(v, row string) string { return v + "+" + row }).To("out")
 		return b

@@ -123,7 +123,7 @@ func valueAsForeignKey(_, v string) (string, bool) { return v, true }
 // meetings are the ways in which the records of two streams meet by key. Each writes one row per key
 // if they do.
 var meetings = map[string]func(a, b stringStream){
-	"stream-table":  func(a, b stringStream) { JoinTable(a, b.ToTable(), joinWithBar).To("out") },
+	"stream-table":  func(a, b stringStream) { JoinTable(a, b.ToTable(LoadByTime()), joinWithBar).To("out") },
 	"table-table":   func(a, b stringStream) { JoinTables(a.ToTable(), b.ToTable(), joinWithBar).ToStream().To("out") },
 	"stream-stream": func(a, b stringStream) { Join(a, b, Within(time.Second, Grace(0)), joinWithBar).To("out") },
 	"cogroup": func(a, b stringStream) {

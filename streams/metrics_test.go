@@ -109,7 +109,7 @@ func TestJoinMetrics(t *testing.T) {
 	b := NewBuilder()
 	in, both := stringSource(b, "in"), func(v, row string) string { return v + row }
 	JoinTable(in, stringSource(b, "rows").ToTable(), both, Named("inner")).To("out")
-	LeftJoinTable(in, stringSource(b, "others").ToTable(),
+	LeftJoinTable(in, stringSource(b, "others").ToTable(LoadByTime()),
 		func(v string, _ Opt[string]) string { return v }, Named("left")).To("out")
 	JoinGlobal(in, GlobalTableSource(b, "everywhere", serde.String, serde.String), valueAsKey, both,
 		Named("global")).To("out")
@@ -143,7 +143,8 @@ func TestDroppedRecordsAreLoggedOnce(t *testing.T) {
 	CountWindows(in, Tumbling(10*time.Millisecond, Grace(0)), Named("windows"))
 	CountWindows(in, Sliding(10*time.Millisecond, Grace(0)), Named("sliding"))
 	CountSessions(in, Session(10*time.Millisecond, Grace(0)), Named("sessions"))
-	JoinTable(records, stringSource(b, "rows").ToTable(), func(v, row string) string { return v + row }, Named("table"))
+	rows := stringSource(b, "rows").ToTable(LoadByTime())
+	JoinTable(records, rows, func(v, row string) string { return v + row }, Named("table"))
 	s := newTestApp(t, b, 1, "in", "rows")
 	var logs []string
 	s.config.Logger = logtest.To(func(msg string, err error) {

@@ -107,8 +107,8 @@ func LoadFirst() interface {
 // a replay. A record that is older than the first row of its key then finds nothing.
 //
 // That is also the order without the option. But a first run then stops if a lookup misses a key whose
-// first row was already in the topic, because it cannot tell a replay from a table that was loaded after
-// its stream. See LoadFirst for those. Versioned and Builder.SortInputs imply LoadByTime.
+// first row was already in the topic, or if that topic is still empty. It cannot tell a replay from a table
+// that is loaded after its stream. See LoadFirst for those. Versioned and Builder.SortInputs imply LoadByTime.
 func LoadByTime() interface {
 	TableSourceOption
 	ToTableOption

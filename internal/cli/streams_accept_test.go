@@ -54,7 +54,8 @@ func TestStreamsAccept(t *testing.T) {
 	}
 	for _, remedy := range []string{"accept", "reset"} {
 		s.mustRun("", "group", "seek", name, "--topic", topic, "--to", "start")
-		s.mustRun("", "streams", "accept", name, "--global-tables") // which does not accept the seek
+		s.mustRun("", "streams", "accept", name, "--global-tables")       // which does not accept the seek
+		s.mustRun("", "streams", "accept", name, "--deleted-rows", topic) // nor does this
 		if err := run(); err == nil || !strings.Contains(err.Error(), "moldau streams "+remedy+" "+name) {
 			t.Fatalf("after a seek, the application returned %v", err)
 		}

@@ -45,6 +45,8 @@ To reprocess the input with empty state instead, use "moldau streams reset".`,
 		"accept only that the topics of global tables were recreated")
 	cmd.Flags().BoolVar(&options.Fields, "fields", false,
 		"accept only that JSON fields were renamed, which loses their values")
+	cmd.Flags().StringVar(&options.DeletedRows, "deleted-rows", "",
+		"accept only that the table of this topic may keep rows that were deleted")
 	return cmd
 }
 

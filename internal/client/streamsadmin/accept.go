@@ -27,10 +27,12 @@ type AcceptOptions struct {
 	GlobalTables bool
 	// Fields accepts only that JSON fields were renamed, which loses their values.
 	Fields bool
+	// DeletedRows names a topic, and accepts only that its table may keep rows that were deleted.
+	DeletedRows string
 }
 
 // apply returns the accepted form of an offset's metadata.
-func (o AcceptOptions) apply(metadata string) string {
+func (o AcceptOptions) apply(topic, metadata string) string {
 	if o == (AcceptOptions{}) {
 		return offsetmeta.Accept(metadata)
 	}
@@ -39,6 +41,9 @@ func (o AcceptOptions) apply(metadata string) string {
 	}
 	if o.Fields {
 		metadata = offsetmeta.AcceptFields(metadata)
+	}
+	if o.DeletedRows == topic {
+		metadata = offsetmeta.AcceptDeletedRows(metadata)
 	}
 	return metadata
 }
@@ -67,8 +72,13 @@ func Accept(ctx context.Context, cl *admin.Client, a *Application, opt AcceptOpt
 			Hint:    fmt.Sprintf("set them first with: moldau group seek %s --topic TOPIC --to end", name),
 		}
 	}
+	if opt.DeletedRows != "" && offsets[opt.DeletedRows] == nil {
+		return result, &admin.Error{
+			Message: fmt.Sprintf("cannot accept: application %s has no offsets for topic %s", name, opt.DeletedRows),
+		}
+	}
 	for _, o := range offsets.Sorted() {
-		o.Metadata = opt.apply(o.Metadata)
+		o.Metadata = opt.apply(o.Topic, o.Metadata)
 		offsets[o.Topic][o.Partition] = o
 		result.Offsets = append(result.Offsets, AcceptedOffset{Topic: o.Topic, Partition: o.Partition, Offset: o.At})
 	}

@@ -56,6 +56,11 @@ func Skips(offset int64, metadata string) (all []SkipRange) {
 // AddSkip returns metadata with the entry for r. metadata must have MarkerEntry, or belong to the offset -1.
 func AddSkip(metadata string, r SkipRange) string {
 	name, value := r.Entry()
+	return setEntry(metadata, name, value)
+}
+
+// setEntry returns metadata with an entry added or replaced.
+func setEntry(metadata, name string, value int64) string {
 	if hasEntry(metadata, func(other string, _ uint64) bool { return other == name }) {
 		return replaceValues(metadata, func(other string, old uint64) uint64 {
 			if other == name {

@@ -38,7 +38,7 @@ func TestShortWindowedKeyIsMisplaced(t *testing.T) {
 	in := streams.Source(b, "in", keys, serde.String)
 	other := streams.Source(b, "other", keys, serde.String)
 	concat := func(left, right string) string { return left + right }
-	streams.JoinTable(in, other.ToTable(), concat).To("out")
+	streams.JoinTable(in, other.ToTable(streams.LoadByTime()), concat).To("out")
 	r := newTextRun(t, 2)
 	r.start(1, buildPlan(t, b), textConfig())
 	keyInFirstWindow := "a" + strings.Repeat("\x00", 8)

@@ -130,15 +130,49 @@ func TestFirstRunDoesNotStopForKeysWithoutALaterRow(t *testing.T) {
 
 func TestJobThatHasRunIsNotStoppedByLaterRows(t *testing.T) {
 	forEachTableLookup(t, func(r textRun, _ func(loadOption) *taskrunner.Plan) {
+		r.putKeys("other", minute(0), "vwxyz")
+		r.putKeys("in", minute(1), "vwxyz") // the first lookups of both tasks
 		r.settle()
 		for n, resume := range []func(){r.expectRestart, r.settle, func() { r.accept(); r.expectRestart() }} {
 			key := "abc"[n : n+1]
-			r.putKeys("in", minute(3*n), key)
-			r.putKeys("other", minute(3*n+1), key)
 			r.putKeys("in", minute(3*n+2), key)
+			r.putKeys("other", minute(3*n+3), key)
+			r.putKeys("in", minute(3*n+4), key)
 			resume()
 		}
-		r.expectValues("a", "b", "c")
+		r.expectValues("a", "b", "c", "v", "w", "x", "y", "z")
+	})
+}
+
+func TestStartWithoutInputDoesNotEndTheFirstRun(t *testing.T) {
+	forEachTableLookup(t, func(r textRun, _ func(loadOption) *taskrunner.Plan) {
+		r.settle()
+		r.putKeys("in", minute(0), "abcdef")
+		r.putKeys("other", minute(5), "abcdef")
+		r.expectRefusal("seems to have been loaded after its stream")
+	})
+}
+
+func TestFirstLookupStopsIfTheTableIsStillEmpty(t *testing.T) {
+	forEachTableLookup(t, func(r textRun, planWith func(loadOption) *taskrunner.Plan) {
+		r.settle()
+		r.putKeys("in", minute(0), "abcdef")
+		r.expectRefusal("it is still empty")
+		r.putKeys("other", minute(5), "abcdef")
+		r.expectRefusal("streams.LoadFirst()")
+		r.instances[0].plan = planWith(streams.LoadFirst())
+		r.expectRestart()
+		r.expectValues("a", "b", "c", "d", "e", "f")
+	})
+}
+
+func TestEmptyPartitionOfATableIsNoReasonToStop(t *testing.T) {
+	forEachTableLookup(t, func(r textRun, _ func(loadOption) *taskrunner.Plan) {
+		r.settle()
+		r.putKeys("other", minute(0), "a")
+		r.putKeys("in", minute(1), "abcdef")
+		r.settle()
+		r.expectValues("a")
 	})
 }
 
@@ -153,7 +187,8 @@ func TestReplayWithAVersionedTableIsNotStopped(t *testing.T) {
 	})
 }
 
-func TestTableWithMoreKeysThanFitIsStillChecked(t *testing.T) {
+// startWithLargeTable starts a job whose table has more keys than the check can hold, all of minute 1.
+func startWithLargeTable(t *testing.T) textRun {
 	t.Parallel()
 	b := streams.NewBuilder()
 	backfillJoins()["direct"](b, nil).To("out")
@@ -162,8 +197,22 @@ func TestTableWithMoreKeysThanFitIsStillChecked(t *testing.T) {
 	r := newTextRun(t, 1)
 	r.start(1, buildPlan(t, b), config)
 	for n := range 5000 {
-		r.put("in", 0, minute(0), fmt.Sprint(n))
 		r.put("other", 0, minute(1), fmt.Sprint(n))
 	}
+	return r
+}
+
+func TestTableWithMoreKeysThanFitIsStillChecked(t *testing.T) {
+	r := startWithLargeTable(t)
+	r.put("in", 0, minute(0), "4999")
 	r.expectRefusal("loaded after its stream")
+}
+
+func TestLargeTableThatWasLoadedInTimeIsNoReasonToStop(t *testing.T) {
+	r := startWithLargeTable(t)
+	r.put("in", 0, minute(2), "unknown")
+	r.put("in", 0, minute(2), "7")
+	r.put("other", 0, minute(3), "7")
+	r.settle()
+	r.expectValues("7")
 }

@@ -154,6 +154,7 @@ type Topic struct {
 type Description struct {
 	ID                 ident.TopicID // changes when the topic is recreated
 	TombstoneRetention time.Duration // delete.retention.ms; a reader that is away longer may miss deletions
+	IsRetentionAssumed bool          // the client may not read the config, so that is its default
 }
 
 // Position is an offset in a partition. Epoch is the leader epoch of the preceding record, or

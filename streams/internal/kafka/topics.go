@@ -134,6 +134,7 @@ func (c *Cluster) Describe(ctx context.Context, topic string) (cluster.Descripti
 	for _, resource := range configs.Resources {
 		code := errcode.Code(resource.ErrorCode)
 		if code == errcode.TopicAuthorizationFailed {
+			d.IsRetentionAssumed = true
 			continue
 		}
 		if err := cluster.ErrorFor(code, "describe config of topic %s", topic); err != nil {

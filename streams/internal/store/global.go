@@ -27,7 +27,7 @@ type Global struct {
 	// epochs has the leader epoch of the batch before each position, or NoEpoch. With it, a leader
 	// notices a log that was truncated and has grown again (KIP-320).
 	epochs []ident.LeaderEpoch
-	// tombstoneRetention is delete.retention.ms of the topic.
+	// tombstoneRetention is how long the topic is relied on to keep a tombstone.
 	tombstoneRetention time.Duration
 	batch              state.Batch
 	reader             batchReader
@@ -46,7 +46,8 @@ func (g *Global) Open(ctx context.Context, count int32, now moldau.Timestamp) ([
 	if err != nil {
 		return nil, err
 	}
-	g.tombstoneRetention = log.TombstoneRetention
+	// A retention above the default may have been set after tombstones were removed. Loading again is safe.
+	g.tombstoneRetention = min(log.TombstoneRetention, 24*time.Hour)
 	g.Grow(count)
 	partitions := make([]moldau.TopicPartition, count)
 	for p, s := range g.parts {
@@ -235,7 +236,7 @@ type Converter struct {
 
 // ErrMissedTombstones means that a global table may have rows that were deleted, and must be loaded again.
 var ErrMissedTombstones = errors.New("compaction has removed unread records, and the table was last up to date " +
-	"more than delete.retention.ms ago, so it may have missed deletions")
+	"more than a day or delete.retention.ms ago, so it may have missed deletions")
 
 // Apply writes fetched records and the new position to the engine. It may return ErrMissedTombstones instead.
 func (g *Global) Apply(ctx context.Context, f *cluster.Fetched, c Converter, now moldau.Timestamp) error {

@@ -3,11 +3,13 @@ package taskrunner
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/saturate"
+	"github.com/moldau/moldau/internal/proto/offsetmeta"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/store"
 )
@@ -17,25 +19,33 @@ import (
 //   - Compaction has left a gap among the unread offsets. That alone is normal after a short stop.
 //   - The task was last up to date more than delete.retention.ms ago. That alone is harmless.
 
-// caughtUpEntry names the entry with tombstoneGuard.caughtUpAt. It belongs to the checkpoint, so that
-// `moldau streams accept` voids it.
-const caughtUpEntry = store.EntryPrefix + "r"
+// These name the entries with the fields of tombstoneGuard. They are no part of the checkpoint, because a
+// long stop often needs `moldau streams accept` for another reason, which must not end this check.
+const (
+	caughtUpEntry  = offsetmeta.CaughtUpEntry
+	keptUntilEntry = partitionEntryPrefix + "K"
+	loadEndEntry   = partitionEntryPrefix + "E"
+)
 
 // tombstoneGuard belongs to an input partition whose records become the stored rows of a table.
 type tombstoneGuard struct {
-	task       *Task
-	retention  time.Duration    // of tombstones
-	caughtUpAt moldau.Timestamp // the task has read the records that were written before this wall-clock time
+	task  *Task
+	topic cluster.Description
+	// caughtUpAt is the wall-clock time at which the task was last up to date, or busy with the first load.
+	caughtUpAt moldau.Timestamp
 	committed  moldau.Timestamp // the value of caughtUpAt in the last commit
-	// loadEnd is where the table's first load ends. Up to there a task that keeps running counts as up to
-	// date, or a table that takes longer than the retention could never be loaded.
+	// keptUntil is the time until which the unread tombstones from loadEnd on are certain to remain. It is
+	// committed, because a retention that is raised after that time brings none back.
+	keptUntil moldau.Timestamp
+	// loadEnd is where the table's first load ends. The gaps below it do not count unless the load is
+	// interrupted for long, or a table that takes longer than the retention could never be loaded.
 	loadEnd moldau.Offset
 }
 
-// loadTombstoneRetentions is a part of the restore, because it sends requests.
-func (t *Task) loadTombstoneRetentions(ctx context.Context) error {
+// describeTableTopics is a part of the restore, because it sends requests.
+func (t *Task) describeTableTopics(ctx context.Context) error {
 	i := t.worker.instance
-	t.tombstoneRetentions = make(map[string]time.Duration)
+	t.tableTopics = make(map[string]cluster.Description)
 	for _, source := range t.sub.Sources {
 		if !source.FeedsStoredTable {
 			continue
@@ -45,39 +55,90 @@ func (t *Task) loadTombstoneRetentions(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			t.tombstoneRetentions[topic] = description.TombstoneRetention
+			t.tableTopics[topic] = description
 		}
 	}
 	return nil
 }
 
+// tableTopicsInterval is how soon a running task follows a change of delete.retention.ms.
+const tableTopicsInterval = time.Minute
+
+// refreshTableTopics sets next.tableTopics, from new requests if they are due. previous may be nil.
+func (pp *progressPoller) refreshTableTopics(ctx context.Context, previous, next *progressSnapshot) {
+	if previous == nil {
+		next.tableTopics = make(map[string]cluster.Description)
+		pp.describedAt = next.at
+		return
+	}
+	next.tableTopics = previous.tableTopics
+	if next.at.Sub(pp.describedAt) < tableTopicsInterval {
+		return
+	}
+	pp.describedAt = next.at
+	next.tableTopics = maps.Clone(next.tableTopics)
+	ctx, cancel := context.WithTimeout(ctx, optionalRequestTimeout)
+	defer cancel()
+	for _, source := range next.sources {
+		for _, p := range source.partitions {
+			wasDenied := next.tableTopics[p.Topic].IsRetentionAssumed // brokers log each denial
+			if !source.FeedsStoredTable || p.Partition != 0 || wasDenied {
+				continue
+			}
+			if description, err := pp.instance.cluster.Describe(ctx, p.Topic); err == nil {
+				next.tableTopics[p.Topic] = description
+			}
+		}
+	}
+}
+
 // guardTombstones gives p a guard if it needs one. committed is the offset that it has started from.
 func (t *Task) guardTombstones(p *inputPartition, committed cluster.Offset) {
-	retention, ok := t.tombstoneRetentions[p.queue.Topic]
+	topic, ok := t.tableTopics[p.queue.Topic]
 	if !ok {
 		return
 	}
-	found, _ := checkpointEntries(committed)
+	g := &tombstoneGuard{task: t, topic: topic}
+	found := decodeOffset(committed).entries
+	_, isUnmoved := found[offsetmeta.MarkerEntry]
 	caughtUpAt, hasTime := found[caughtUpEntry]
-	_, hasCheckpoint := found[offsetEntry]
-	loadEnd := moldau.Offset(found[initialEndEntry])
 	switch {
-	case p.position == 0 || (!hasTime && !hasCheckpoint): // there are no rows, or they were accepted
-		caughtUpAt = t.worker.now
-		loadEnd = t.bounds[p.queue.TopicPartition].HighWatermark
+	case p.position == 0 || !isUnmoved || (hasTime && caughtUpAt == offsetmeta.AcceptedDeletions):
+		g.setCaughtUp(t.worker.now)
+		g.loadEnd = t.bounds[p.queue.TopicPartition].HighWatermark
 	case !hasTime: // earlier releases did not commit it, but the task ran when it processed its newest record
-		caughtUpAt = min(t.StreamTime, t.worker.now)
+		g.setCaughtUp(min(max(t.StreamTime, 0), t.worker.now))
+	default:
+		g.setCaughtUp(caughtUpAt)
+		if t.worker.now <= g.keptUntil {
+			g.loadEnd = moldau.Offset(found[loadEndEntry])
+		}
+		if keptUntil, ok := found[keptUntilEntry]; ok {
+			g.keptUntil = min(g.keptUntil, keptUntil)
+		}
 	}
-	g := &tombstoneGuard{task: t, retention: retention, caughtUpAt: caughtUpAt, committed: caughtUpAt}
-	if g.age() <= retention {
-		g.loadEnd = loadEnd
-	}
+	g.committed = g.caughtUpAt
 	p.tombstones = g
-	p.queue.notesGaps = true
+	p.queue.gapsFrom = g.loadEnd
+	// An accepted loss covers only what is missing at this start.
+	t.commitNeeded = t.commitNeeded || (hasTime && caughtUpAt == offsetmeta.AcceptedDeletions)
 }
 
-func (g *tombstoneGuard) age() time.Duration {
-	return saturate.Millis(g.task.worker.now - g.caughtUpAt)
+func (g *tombstoneGuard) setCaughtUp(at moldau.Timestamp) {
+	g.caughtUpAt = at
+	g.keptUntil = at + moldau.Timestamp(g.topic.TombstoneRetention.Milliseconds())
+}
+
+// addEntries adds what is committed with the given position.
+func (g *tombstoneGuard) addEntries(all entries, position moldau.Offset) {
+	all[caughtUpEntry] = g.caughtUpAt
+	g.committed = g.caughtUpAt
+	if !g.topic.IsRetentionAssumed { // the real one decides as soon as it can be read
+		all[keptUntilEntry] = g.keptUntil
+	}
+	if position < g.loadEnd {
+		all[loadEndEntry] = moldau.Timestamp(g.loadEnd)
+	}
 }
 
 // noteCaughtUp takes a snapshot up to whose end the task has read p, or nil.
@@ -89,10 +150,14 @@ func (p *inputPartition) noteCaughtUp(reached *progressSnapshot) {
 	case p.position < g.loadEnd:
 		g.caughtUpAt = g.task.worker.now
 	case reached != nil:
-		g.caughtUpAt = max(g.caughtUpAt, moldau.Timestamp(reached.at.UnixMilli()))
+		if topic, ok := reached.tableTopics[p.queue.Topic]; ok && topic != g.topic {
+			g.topic = topic
+			g.task.commitNeeded = true
+		}
+		g.setCaughtUp(moldau.Timestamp(reached.at.UnixMilli()))
 	}
 	// Without input there are no commits, and the next start would take the task to have been stopped.
-	if saturate.Millis(g.caughtUpAt-g.committed) > max(g.retention/10, time.Second) {
+	if saturate.Millis(g.caughtUpAt-g.committed) > max(g.topic.TombstoneRetention/10, time.Second) {
 		g.task.commitNeeded = true
 	}
 }
@@ -100,28 +165,32 @@ func (p *inputPartition) noteCaughtUp(reached *progressSnapshot) {
 // checkTombstones must be called after each pop from the queue, and before the position moves.
 func (p *inputPartition) checkTombstones() error {
 	g := p.tombstones
-	if g == nil || !p.queue.takeGap() {
-		return nil
-	}
-	if p.position < g.loadEnd || g.age() <= g.retention {
+	if g == nil || !p.queue.takeGap() || g.task.worker.now <= g.keptUntil {
 		return nil
 	}
 	i := g.task.worker.instance
+	topic := p.queue.Topic
+	cause := fmt.Sprintf("delete.retention.ms has kept their tombstones only until %s", formatTime(g.keptUntil))
+	if g.topic.IsRetentionAssumed {
+		cause = fmt.Sprintf("the default of delete.retention.ms has kept their tombstones only until %s. If the "+
+			"topic keeps them longer, allow the application describe-configs on it, and start again",
+			formatTime(g.keptUntil))
+	}
 	return public(fmt.Errorf("the table of topic %s may have missed deletions: compaction has removed unread records "+
-		"of %v after offset %d, the task was last up to date %v ago, and delete.retention.ms keeps tombstones for "+
-		"only %v. To get rid of deleted rows, %s. To continue although they may remain, stop all instances and "+
-		"run `moldau streams accept %s`", p.queue.Topic, p.queue.TopicPartition, p.position,
-		g.age().Round(time.Second), g.retention, i.replacementRemedy(p.queue.Topic), i.config.Application))
+		"of %v after offset %d, and %s. To get rid of deleted rows, %s. To continue although they may remain, "+
+		"stop all instances and run `moldau streams accept %s --deleted-rows %[1]s`",
+		topic, p.queue.TopicPartition, p.position, cause, i.replacementRemedy(topic), i.config.Application))
 }
 
-// replacementRemedy says how to replace the rows that derive from a topic.
+// replacementRemedy says how to replace the rows that derive from a topic. Without LoadFirst, the records
+// that are waiting would miss each row of which compaction has left only a later version.
 func (i *Instance) replacementRemedy(topic string) string {
 	tables := i.plan.InputTables
 	at := slices.IndexFunc(tables, func(table InputTable) bool { return table.Topic == topic && table.CanReplace })
 	if at < 0 {
 		return store.ReloadTableRemedy
 	}
-	return fmt.Sprintf("replace store %s by giving the table a new name with streams.Materialized, and before you "+
-		"start that version, run `moldau group seek %[2]s --topic %[3]s --to start` and `moldau streams accept %[2]s`",
-		tables[at].Store, i.config.Application, topic)
+	return fmt.Sprintf("stop all instances, run `moldau group seek %[2]s --topic %[3]s --to start` and `moldau "+
+		"streams accept %[2]s`, and start a version in which the table %[1]s has a new name in "+
+		"streams.Materialized and the option streams.LoadFirst()", tables[at].Store, i.config.Application, topic)
 }

@@ -254,9 +254,8 @@ func (p *inputPartition) prepareMetadata(ofTask map[string]*moldau.Timestamp) st
 	if p.unread != nil && p.unread.IsActive() {
 		all[firstEndEntry] = moldau.Timestamp(p.unread.end)
 	}
-	if g := p.tombstones; g != nil {
-		all[caughtUpEntry] = g.caughtUpAt
-		g.committed = g.caughtUpAt
+	if p.tombstones != nil {
+		p.tombstones.addEntries(all, p.position)
 	}
 	if p.sorter != nil {
 		all[bufferedRecordsEntry] = moldau.Timestamp(p.sorter.buffer.count)
@@ -268,9 +267,9 @@ func (p *inputPartition) prepareMetadata(ofTask map[string]*moldau.Timestamp) st
 	}
 	// No room is reserved for the entries of a table, the skips and the results of Store.PurgeEntry, so that
 	// they displace no other entry.
-	delete(all, offsetmeta.TableEntry)
-	delete(all, firstEndEntry)
-	delete(all, caughtUpEntry)
+	for _, name := range []string{offsetmeta.TableEntry, firstEndEntry, caughtUpEntry, keptUntilEntry, loadEndEntry} {
+		delete(all, name)
+	}
 	for name := range all.selectPrefixes(offsetmeta.SkipPrefix, offsetmeta.SkipRangePrefix, store.PurgeEntryPrefix) {
 		delete(all, name)
 	}

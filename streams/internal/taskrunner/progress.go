@@ -47,6 +47,8 @@ type progressSnapshot struct {
 	laneFloors      map[*Flow][]moldau.Timestamp
 	run             int64           // the number of the bounded run, or 0
 	topologyVersion topologyVersion // identifies this instance's sources and sinks
+	// tableTopics has the latest descriptions of the topics with Source.FeedsStoredTable, once there are any.
+	tableTopics map[string]cluster.Description
 }
 
 // trackedSource is a source with its partitions.

@@ -47,6 +47,7 @@ type progressPoller struct {
 	counts      map[string]int32 // by input topic, with the partitions that are not yet assigned
 	countedAt   time.Time        // when counts was last requested
 	logStartsAt time.Time        // when the log start offsets were last fetched
+	describedAt time.Time        // when progressSnapshot.tableTopics was last requested
 	offsets     offsetCache
 	discovery   patternDiscovery
 	writes      writeOutageCheck
@@ -169,6 +170,7 @@ func (pp *progressPoller) poll(ctx context.Context, now func() time.Time) error 
 		return err
 	}
 	pp.checkWrites(ctx, previous, snapshot, now)
+	pp.refreshTableTopics(ctx, previous, snapshot)
 	snapshot.noOutageSince = pp.noOutageSince(previous, snapshot, now())
 	snapshot.markIdlePartitions(previous, config)
 	snapshot.deriveWatermarks(config)

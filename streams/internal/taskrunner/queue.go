@@ -33,7 +33,8 @@ type queue struct {
 	task       TaskID
 	isSorted   bool // the partition has a sorter
 	isInternal bool // it is of a repartition topic, whose lanes may keep a few records of each response
-	notesGaps  bool // the partition has a tombstoneGuard
+	// gapsFrom is where gaps start to matter to a tombstoneGuard, or maxOffset without one.
+	gapsFrom moldau.Offset
 	// The task's committed offset and partition time, for metrics.
 	committed, time atomic.Int64
 	waited          atomic.Int64 // nanoseconds for which the task has been waiting for this partition
@@ -65,7 +66,7 @@ type queuedBatch struct {
 }
 
 func newQueue(p moldau.TopicPartition, task TaskID) *queue {
-	q := &queue{TopicPartition: p, task: task}
+	q := &queue{TopicPartition: p, task: task, gapsFrom: maxOffset}
 	q.mu.end = -1
 	return q
 }
@@ -165,7 +166,7 @@ func (q *queue) pop() (record.Batch, cluster.Position) {
 func (q *queue) push(from cluster.Position, f *cluster.Fetched, mayKeepResponse bool) (bool, error) {
 	batches, next, err := f.CommittedBatches(from)
 	isShared := mayKeepResponse && !q.isInternal && len(f.Records) >= minSharedBytes
-	hasGap := q.notesGaps && f.IsCompacted(from.Offset, next.Offset)
+	hasGap := f.IsCompacted(max(from.Offset, q.gapsFrom), next.Offset)
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.mu.next != from {

@@ -241,7 +241,7 @@ func (w *Worker) restoreTask(
 	if err := t.loadLanePositions(ctx); err != nil {
 		return nil, err
 	}
-	if err := t.loadTombstoneRetentions(ctx); err != nil {
+	if err := t.describeTableTopics(ctx); err != nil {
 		return nil, err
 	}
 	return t, t.ruleOutTakeover(ctx, t.checkStateHasOffsets())

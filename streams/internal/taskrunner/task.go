@@ -37,8 +37,8 @@ type Task struct {
 	// upstream task (a lane). It has only the partitions with too many lanes for the offset
 	// metadata.
 	savedLanes map[moldau.TopicPartition][]moldau.Offset
-	// tombstoneRetentions has delete.retention.ms of the topics with Source.FeedsStoredTable.
-	tombstoneRetentions map[string]time.Duration
+	// tableTopics describes the topics with Source.FeedsStoredTable.
+	tableTopics map[string]cluster.Description
 
 	initializers []func() // from AfterOperatorsOpen; nil once the task is open
 

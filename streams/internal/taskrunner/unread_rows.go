@@ -17,15 +17,17 @@ import (
 // Records are processed in timestamp order, so a table that was loaded after its stream is empty for the
 // stream's backlog. That is right for a replay and wrong for a backfill, and only the user knows which of
 // the two a first run is. Unless the topology says so, the task stops when it makes a difference:
-//  1. A task without an offset for the table notes where its partition ends. It commits that end until it
-//     has read so far. Later records are never examined, so a job that has caught up is not stopped.
-//  2. If a lookup is due before the table has reached that end, the task first scans the keys below it.
-//  3. If a lookup finds nothing, and the key's first row is among the unread ones, the task stops.
+//  1. When the first lookup is due in a task that began without an offset for the table, the task notes
+//     where the table's partition ends. It commits that end until it has read so far. Later records are
+//     never examined, so a job that has caught up is not stopped.
+//  2. If the table's topic is still empty, the task stops, because its load may be about to begin.
+//  3. If a lookup is due before the table has reached that end, the task first scans the keys below it.
+//  4. If a lookup finds nothing, and the key's first row is among the unread ones, the task stops.
 
 // firstEndEntry names the entry with UnreadRows.end.
 const firstEndEntry = partitionEntryPrefix + "u"
 
-// UnreadRows knows which keys have rows that a table's partition had at the first start, and that the
+// UnreadRows knows which keys have rows that a table's partition had at the first lookup, and that the
 // task has not read yet.
 type UnreadRows struct {
 	task     *Task
@@ -34,7 +36,8 @@ type UnreadRows struct {
 	lookups  []*Flow // the sources whose records look the table up
 
 	p *inputPartition // nil if nothing is to be checked
-	// end is maxOffset until the writers of a repartition topic have passed on the input that they had.
+	// end is maxOffset until a lookup is due, and the writers of a repartition topic have passed on the input
+	// that they had then.
 	end      moldau.Offset
 	upstream *cutTracker // that input
 
@@ -42,9 +45,8 @@ type UnreadRows struct {
 	next  cluster.Position // of the scan
 	seed  maphash.Seed
 	rows  map[uint64]firstRow // by the hash of the key
-	// sampleMask has the bits that are 0 in all hashes of rows. A table with more keys than fit into memory
-	// is sampled. If it was loaded late, one of the first lookups still shows that.
-	sampleMask uint64
+	// hasTooManyKeys is set if the unread keys do not fit into memory. Any missing key may then have a row.
+	hasTooManyKeys bool
 }
 
 // KeyFunc returns the key of a record in a form that is equal for equal keys. The result is valid until
@@ -84,25 +86,26 @@ func (t *Task) openUnreadRows(p *inputPartition, committed cluster.Offset) {
 	}
 	u := t.unreadRows[at]
 	bounds := t.bounds[p.queue.TopicPartition]
-	switch {
-	case committed.Offset >= 0 && offsetmeta.IsValid(committed.Metadata):
+	u.end = maxOffset
+	if committed.Offset >= 0 && offsetmeta.IsValid(committed.Metadata) {
 		u.end = moldau.Offset(decodeOffset(committed).entries.get(firstEndEntry))
-	case p.source.Internal:
-		u.end = maxOffset
-	default:
-		u.end = bounds.LastStable
 	}
 	u.p = p
 	u.next = cluster.At(p.queue.TopicPartition, bounds.LogStart)
 	p.unread = u
 }
 
-// IsActive reports whether the table has yet to read rows that it had at the first start.
+// IsActive reports whether the table has yet to read rows that it had at the first lookup.
 func (u *UnreadRows) IsActive() bool { return u.p != nil && u.p.position < u.end }
 
 // CheckMiss stops the task, and returns the reason, if a key has an unread first row. The operator node
 // has found nothing for it at the given time. The key has the form of a KeyFunc.
 func (u *UnreadRows) CheckMiss(node string, key []byte, at moldau.Timestamp) error {
+	if u.hasTooManyKeys {
+		return u.stop("%s: the table may have been loaded after its stream: a record of %s finds no row, and too "+
+			"many keys of %v are processed after it to look for its own",
+			node, formatTime(at), u.p.queue.TopicPartition)
+	}
 	if len(u.rows) == 0 {
 		return nil
 	}
@@ -112,11 +115,16 @@ func (u *UnreadRows) CheckMiss(node string, key []byte, at moldau.Timestamp) err
 	if !ok || row.isDeleted || !isUnread {
 		return nil
 	}
-	err := public(fmt.Errorf("%s: the table seems to have been loaded after its stream: a record of %s finds no "+
-		"row, because the first one for its key, at offset %d of %v, is processed after it. Give the table the "+
-		"option streams.LoadFirst() to join with the latest rows, or streams.LoadByTime() to let each record find "+
-		"only the rows of its own time, and start again. No such result has been committed",
-		node, formatTime(at), row.offset, u.p.queue.TopicPartition))
+	return u.stop("%s: the table seems to have been loaded after its stream: a record of %s finds no row, because "+
+		"the first one for its key, at offset %d of %v, is processed after it",
+		node, formatTime(at), row.offset, u.p.queue.TopicPartition)
+}
+
+// stop stops the task, and returns an error with the cause and the choice.
+func (u *UnreadRows) stop(format string, args ...any) error {
+	err := public(fmt.Errorf("%s. Give the table the option streams.LoadFirst() to join with the latest rows, and "+
+		"start again once it is loaded. Or give it streams.LoadByTime() to let each record find only the rows of "+
+		"its own time. No such result has been committed", fmt.Sprintf(format, args...)))
 	u.task.Stop(err)
 	return err
 }
@@ -144,10 +152,13 @@ func (u *UnreadRows) advance() error {
 		u.rows = nil
 		return nil
 	}
-	if u.end == maxOffset {
-		u.findEnd()
+	if u.keyOf == nil {
+		return nil
 	}
-	if u.keyOf == nil || u.end == maxOffset || u.next.Offset >= u.end {
+	if u.end == maxOffset {
+		return u.findEnd()
+	}
+	if u.next.Offset >= u.end {
 		return nil
 	}
 	err := u.scan()
@@ -157,20 +168,41 @@ func (u *UnreadRows) advance() error {
 	return err
 }
 
-// findEnd sets the end of a repartition partition, if it is known by now.
-func (u *UnreadRows) findEnd() {
+// findEnd sets the end, if it is known by now.
+func (u *UnreadRows) findEnd() error {
 	latest := u.task.worker.instance.poller.latest.Load()
-	if latest == nil || !latest.hasAllEnds() {
-		return
+	id := u.p.queue.TopicPartition
+	if latest == nil || !latest.partitions[id].hasEnd() {
+		return nil
 	}
-	if u.upstream == nil {
-		u.upstream = newCutTracker(latest, 0 /* sequence */)
+	end := max(latest.partitions[id].LastStable, u.p.queue.lastStableOffset())
+	hasRecords := end > 0
+	for p := range latest.partitionsOf([]*Flow{u.p.source.Flow}) {
+		hasRecords = hasRecords || latest.partitions[p].LastStable > 0
 	}
-	u.upstream.evaluate(latest, 0 /* maxTaskIdle */)
-	if end, ok := u.upstream.repartitionEnds[u.p.queue.TopicPartition]; ok {
-		u.end = end
-		u.task.commitNeeded = true // a later start must not count as the first
+	needsOtherEnds := u.p.source.Internal || !hasRecords
+	if needsOtherEnds && !latest.hasAllEnds() {
+		return nil
 	}
+	if u.p.source.Internal {
+		if u.upstream == nil {
+			u.upstream = newCutTracker(latest, 0 /* sequence */)
+		}
+		u.upstream.evaluate(latest, 0 /* maxTaskIdle */)
+		var isKnown bool
+		end, isKnown = u.upstream.repartitionEnds[id]
+		if !isKnown {
+			return nil
+		}
+	}
+	if !hasRecords && end == 0 {
+		return u.stop("the table of topic %s may be loaded after its stream: it is still empty at the first lookup",
+			id.Topic)
+	}
+	u.end = end
+	u.task.commitNeeded = true // a later lookup must not count as the first
+	u.task.worker.progressed = true
+	return nil
 }
 
 // scan notes the keys of one fetch.
@@ -205,6 +237,9 @@ func (u *UnreadRows) scan() error {
 	}
 	w.progressed = w.progressed || next.Offset > u.next.Offset
 	u.next.Offset = next.Offset
+	if u.hasTooManyKeys {
+		u.next.Offset = u.end
+	}
 	return nil
 }
 
@@ -212,7 +247,7 @@ func (u *UnreadRows) scan() error {
 func (u *UnreadRows) addBatch(b record.Batch) error {
 	limit := u.maxKeys()
 	for r, err := range b.Records(u.p.codecs) {
-		if err != nil || r.Offset >= u.end {
+		if err != nil || r.Offset >= u.end || u.hasTooManyKeys {
 			return nil
 		}
 		if r.Key == nil {
@@ -222,9 +257,9 @@ func (u *UnreadRows) addBatch(b record.Batch) error {
 		if isTemporary(err) {
 			return err
 		}
-		if len(u.rows) > limit {
-			u.sampleMask = u.sampleMask<<1 | 1
-			maps.DeleteFunc(u.rows, func(hash uint64, _ firstRow) bool { return hash&u.sampleMask != 0 })
+		if len(u.rows) > limit { // the rows that were read only excuse a miss, for example after a deletion
+			maps.DeleteFunc(u.rows, func(_ uint64, row firstRow) bool { return row.offset < u.p.position })
+			u.hasTooManyKeys = len(u.rows) > limit/2
 		}
 	}
 	return nil
@@ -237,7 +272,7 @@ func (u *UnreadRows) add(r *record.Record) error {
 	}
 	hash := maphash.Bytes(u.seed, key)
 	row, isKnown := u.rows[hash]
-	if hash&u.sampleMask != 0 || (!isKnown && r.Value == nil) {
+	if !isKnown && r.Value == nil {
 		return nil
 	}
 	if !isKnown {

@@ -141,7 +141,7 @@ func (c *Cluster) Grow(topic string, n int) {
 	}
 }
 
-// Describe returns the topic's ID and a tombstone retention of one day.
+// Describe returns the topic's ID and its tombstone retention, which is one day at first.
 func (c *Cluster) Describe(ctx context.Context, topic string) (d cluster.Description, err error) {
 	err = c.serve(ctx, "DescribeConfigs", func() (err error) {
 		_, err = c.partition(moldau.TopicPartition{Topic: topic})
@@ -149,6 +149,16 @@ func (c *Cluster) Describe(ctx context.Context, topic string) (d cluster.Descrip
 		return err
 	})
 	return d, err
+}
+
+// SetTombstoneRetention changes what Describe returns.
+func (c *Cluster) SetTombstoneRetention(topic string, retention time.Duration, isAssumed bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	d := c.mu.described[topic]
+	d.TombstoneRetention = retention
+	d.IsRetentionAssumed = isAssumed
+	c.mu.described[topic] = d
 }
 
 // tombstoneRetention is the default of delete.retention.ms.
