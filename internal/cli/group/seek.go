@@ -14,6 +14,7 @@ import (
 
 	"github.com/moldau/moldau/internal/cli/command"
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/ownership"
 	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
@@ -102,6 +103,9 @@ func seek(ctx context.Context, c *command.CLI, group string, o seekOptions) erro
 	if err != nil {
 		return err
 	}
+	if warning := ownership.WarnOfSeek(ctx, cl.Admin, group); warning != "" {
+		fmt.Fprintln(c.Stderr, "warning:", warning)
+	}
 	name := command.Printable(group)
 	switch {
 	case isNew && o.dryRun:
@@ -119,10 +123,23 @@ func seek(ctx context.Context, c *command.CLI, group string, o seekOptions) erro
 			})
 		}
 		command.WriteTable(w, []string{"TOPIC", "PARTITION", "BEFORE", "AFTER"}, rows)
+		if n := countUnfinished(list); n > 0 {
+			fmt.Fprintf(w, "\nthese partitions had %s; those before the new offsets are dropped, "+
+				"and all later records are delivered anew\n", humanize.Plural(n, "unfinished record"))
+		}
 		if o.dryRun {
 			fmt.Fprintln(w, "\ndry run: no offsets were committed")
 		}
 	})
+}
+
+func countUnfinished(changes []admin.OffsetChange) (n int64) {
+	for _, c := range changes {
+		if c.Unfinished != nil {
+			n += *c.Unfinished
+		}
+	}
+	return n
 }
 
 // parseTopicPartitions parses a list such as "orders:0,2-4,payments" that was split at its commas.

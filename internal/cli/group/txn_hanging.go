@@ -129,7 +129,7 @@ func abortByID(ctx context.Context, c *command.CLI, id string) error {
 		return err
 	}
 	defer cl.Close()
-	aborted, err := cl.Admin.AbortTxn(ctx, id, c.Timeout)
+	aborted, err := cl.Admin.AbortTxn(ctx, id, nil /* started */, c.Timeout)
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // QualifyPrincipal accepts the name of a user in the place of its principal: it turns alice into
@@ -38,6 +39,10 @@ func CheckPrincipal(principal string) error {
 		return wrongCaseError(principal, access.GroupPrefix+name)
 	case principal == access.GroupPrefix+access.Wildcard:
 		return &Error{Message: "Group:* is no wildcard; name a group, or write User:* for everybody"}
+	case kind != "User" && kind != "Group":
+		return &Error{Message: fmt.Sprintf("%q matches no client; a principal starts with User: or Group:", principal)}
+	case name != strings.TrimSpace(name):
+		return &Error{Message: fmt.Sprintf("the name in %q starts or ends with a space", principal)}
 	}
 	return nil
 }
@@ -56,13 +61,21 @@ func CheckHost(host string) error {
 }
 
 // CheckResourceName rejects a name such as orders*. Kafka treats an asterisk as a wildcard only if it
-// is the whole of a literal name. It also rejects a list of topics, which no topic's name can match.
+// is the whole of a literal name. It also rejects what no topic's name can match, such as a list.
 func CheckResourceName(a access.ACL) error {
 	if a.Resource == access.Topic && strings.Contains(a.Name, ",") {
 		return &Error{Message: fmt.Sprintf("%q is not a topic name", a.Name), Hint: "give each topic its own --topic"}
 	}
 	isWildcard := a.Name == access.Wildcard && a.Pattern == access.Literal
-	if isWildcard || !strings.HasSuffix(a.Name, "*") {
+	isTopicName := a.Resource != access.Topic || isWildcard || ident.CheckTopicName(a.Name+"x") == nil ||
+		ident.CheckTopicName(a.Name) == nil // a prefix may be a dot
+	switch {
+	case !isWildcard && strings.HasSuffix(a.Name, "*"):
+	case !isTopicName:
+		return &Error{Message: fmt.Sprintf("%q matches no topic, whose names have only letters, digits, ., _ and -", a.Name)}
+	case a.Name != strings.TrimSpace(a.Name):
+		return &Error{Message: fmt.Sprintf("the name %q starts or ends with a space", a.Name)}
+	default:
 		return nil
 	}
 	return &Error{

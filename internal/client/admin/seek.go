@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -24,12 +25,16 @@ type SeekOptions struct {
 	Offsets Offsets // if not empty, To, Topics and Partitions are ignored
 	Source  string  // the origin of Offsets, such as a file name, for error messages
 
+	// Expected are the changes of a preview. The seek fails if one no longer starts from the same state.
+	Expected []OffsetChange
+
 	DryRun bool // compute the changes without committing them
 }
 
 // SeekGroup sets the committed offsets of a group that has no active members, or the start offsets
 // of a share group. It returns the changes, sorted by topic and partition. It erases the metadata of
-// those offsets, except for what describes the state of a streams application.
+// those offsets, except for what describes the state of a streams application. It leaves a share group's
+// partition alone if its start offset stays, because the broker would forget its unfinished records.
 func (cl *Client) SeekGroup(ctx context.Context, group string, o SeekOptions) ([]OffsetChange, error) {
 	before, err := cl.FetchCommittedOffsets(ctx, group)
 	hasNoOffsets := errors.Is(err, errNoOffsets) || errors.Is(err, kerr.GroupIDNotFound)
@@ -47,15 +52,48 @@ func (cl *Client) SeekGroup(ctx context.Context, group string, o SeekOptions) ([
 	if err != nil {
 		return nil, err
 	}
-	changes := []OffsetChange{}
-	for _, at := range after.ToSortedList(group) {
-		changes = append(changes,
-			OffsetChange{at.Topic, at.Partition, before.Lookup(at.Topic, at.Partition), at.Offset})
+	isShare := cl.IsShareGroup(ctx, group)
+	var progress shareProgress
+	if isShare {
+		if progress, err = cl.fetchShareProgress(ctx, group); err != nil {
+			return nil, err
+		}
 	}
-	if o.DryRun {
+	changes := []OffsetChange{}
+	moved := Offsets{}
+	for _, at := range after.ToSortedList(group) {
+		c := OffsetChange{Topic: at.Topic, Partition: at.Partition, After: at.Offset}
+		c.Before = before.Lookup(at.Topic, at.Partition)
+		if !isShare || c.Before == nil || *c.Before != c.After {
+			c.Unfinished = progress.lags.Lookup(at.Topic, at.Partition)
+			moved.Set(at.Topic, at.Partition, at.Offset)
+		}
+		changes = append(changes, c)
+	}
+	if err := checkExpected(group, changes, o.Expected); err != nil {
+		return nil, err
+	}
+	if o.DryRun || len(moved) == 0 {
 		return changes, cl.checkNoMembers(ctx, group)
 	}
-	return changes, cl.moveOffsets(ctx, group, after)
+	if isShare {
+		return changes, cl.alterShareOffsets(ctx, group, moved)
+	}
+	return changes, cl.moveOffsets(ctx, group, moved)
+}
+
+// checkExpected compares the offsets from which two sorted lists of changes start. expected may be nil.
+func checkExpected(group string, changes, expected []OffsetChange) error {
+	hasSameStart := func(a, b OffsetChange) bool {
+		return a.Topic == b.Topic && a.Partition == b.Partition && reflect.DeepEqual(a.Before, b.Before)
+	}
+	if expected != nil && !slices.EqualFunc(changes, expected, hasSameStart) {
+		return &Error{
+			Message: fmt.Sprintf("the offsets of group %s have changed since the preview, so nothing was reset", group),
+			Hint:    "make a new preview",
+		}
+	}
+	return nil
 }
 
 // IsUnknownGroup reports whether the brokers say that a group does not exist. SeekGroup creates such a group.
@@ -64,11 +102,8 @@ func (cl *Client) IsUnknownGroup(ctx context.Context, group string) bool {
 	return errors.Is(err, kerr.GroupIDNotFound)
 }
 
-// moveOffsets sets the offsets of a group that has no active members.
+// moveOffsets sets the offsets of a consumer group that has no active members.
 func (cl *Client) moveOffsets(ctx context.Context, group string, to Offsets) error {
-	if cl.IsShareGroup(ctx, group) {
-		return cl.alterShareOffsets(ctx, group, to)
-	}
 	committed, err := cl.Kadm.FetchOffsets(ctx, group)
 	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
 		return GroupError(group, err)
@@ -113,6 +148,9 @@ type OffsetChange struct {
 	Partition int32  `json:"partition"`
 	Before    *int64 `json:"before"` // nil if no offset was committed
 	After     int64  `json:"after"`
+	// Unfinished counts the records of a share group whose state the change discards, including redriven ones.
+	// Those before After are dropped, and all from After on are delivered anew.
+	Unfinished *int64 `json:"unfinished,omitempty"`
 }
 
 // CommitOffsets commits offsets for a group that has no active members.

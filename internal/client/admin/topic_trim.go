@@ -41,7 +41,7 @@ func (cl *Client) PlanTrim(
 		return nil, &Error{
 			Message: fmt.Sprintf("%s is in the future, so every record would be deleted",
 				at.UTC().Format(time.RFC3339)),
-			Hint:    "check the date and its zone, or use --before end",
+			Hint: "check the date and its zone, or use --before end",
 		}
 	}
 	partitions, err := cl.SelectPartitions(ctx, []string{topic}, selected)

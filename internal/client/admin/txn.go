@@ -78,8 +78,11 @@ type AbortedTxn struct {
 }
 
 // AbortTxn makes the coordinator abort the open transaction of a transactional ID and fence its
-// producer. It waits up to timeout for the abort markers to be written.
-func (cl *Client) AbortTxn(ctx context.Context, id string, timeout time.Duration) (AbortedTxn, error) {
+// producer. It waits up to timeout for the abort markers to be written. Unless started is nil, it fails
+// if the open transaction has begun at another time, and so is not the one that the user has seen.
+func (cl *Client) AbortTxn(
+	ctx context.Context, id string, started *time.Time, timeout time.Duration,
+) (AbortedTxn, error) {
 	described, err := cl.DescribeTxns(ctx, []string{id}) // check first: fencing would create an unknown ID
 	if err != nil {
 		return AbortedTxn{}, err
@@ -88,6 +91,9 @@ func (cl *Client) AbortTxn(ctx context.Context, id string, timeout time.Duration
 		return AbortedTxn{}, fmt.Errorf("transactional ID %s is missing from the DescribeTransactions response", id)
 	}
 	d := described[0]
+	if started != nil && (d.Started == nil || !d.Started.Equal(*started)) {
+		return AbortedTxn{}, &Error{Message: "that transaction has ended, so nothing was aborted"}
+	}
 	if d.State != "Ongoing" {
 		return AbortedTxn{}, &Error{
 			Message: fmt.Sprintf("%s has no open transaction (state %s)", id, d.State),

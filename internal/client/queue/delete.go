@@ -94,6 +94,13 @@ func Delete(ctx context.Context, cl *admin.Client, name string, o DeleteOptions)
 // calls it before it deletes groups of any type.
 func CheckGroupDeletion(ctx context.Context, cl *admin.Client, groups ...string) error {
 	for _, name := range groups {
+		if owner, ok := strings.CutSuffix(name, redriveGroupSuffix); ok && cl.IsShareGroup(ctx, owner) {
+			return &admin.Error{
+				Message: fmt.Sprintf("group %s says which dead letters of the queue %s have been redriven; "+
+					"without it, the next redrive would run them again", name, owner),
+				Hint: "it is deleted with the queue: moldau queue delete " + humanize.ShellWord(owner),
+			}
+		}
 		if !cl.IsShareGroup(ctx, name) {
 			continue
 		}

@@ -24,6 +24,9 @@ func RedriveGroup(queue string) string { return queue + redriveGroupSuffix }
 
 const redriveGroupSuffix = ".moldau-redrive"
 
+// IsRedriveGroup reports whether a group is the RedriveGroup of a queue.
+func IsRedriveGroup(name string) bool { return strings.HasSuffix(name, redriveGroupSuffix) }
+
 // OfGroup returns the queue whose share group or RedriveGroup g is, and false for any other group.
 func OfGroup(g admin.GroupSummary) (queue string, ok bool) {
 	if g.Type == admin.ShareGroupType {

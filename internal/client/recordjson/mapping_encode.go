@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"strconv"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sr"
 
 	"github.com/moldau/moldau/streams/serde"
 	"github.com/moldau/moldau/streams/serde/registry"
@@ -22,6 +24,28 @@ type MappedEncoder struct {
 	IsPlain bool
 	// IsForeign means that the input's schema IDs are those of another registry.
 	IsForeign bool
+}
+
+// UseTopicSchemas sets Key and Value to the latest schemas of the topic, as far as it has any.
+func (e *Encoder) UseTopicSchemas(ctx context.Context) (err error) {
+	if e.Key, err = e.findSchema(ctx, "key"); err != nil {
+		return err
+	}
+	e.Value, err = e.findSchema(ctx, "value")
+	return err
+}
+
+func (e *Encoder) findSchema(ctx context.Context, name string) (Encoding, error) {
+	_, err := e.writer(ctx, name, registry.Selector{}) // remembers the version
+	response, isResponse := errors.AsType[*sr.ResponseError](err)
+	isAbsent := isResponse && response.StatusCode == http.StatusNotFound && !errors.Is(err, serde.ErrTemporary)
+	switch {
+	case isAbsent || errors.Is(err, ErrNoRegistry):
+		return Encoding{}, nil
+	case err != nil:
+		return Encoding{}, err
+	}
+	return Encoding{Format: Registry}, nil
 }
 
 // Encode sets all of r but its partition.

@@ -5,21 +5,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/sr"
 
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/client/recordjson"
 	"github.com/moldau/moldau/internal/connector"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/partitioning"
-	"github.com/moldau/moldau/streams/serde"
 	"github.com/moldau/moldau/streams/serde/registry"
 )
 
@@ -100,36 +97,18 @@ func (ds *destinations) describe(ctx context.Context, topic string, earlier *des
 	}
 	d.encoder.Topic = topic
 	d.encoder.Schemas = ds.schemas
-	return d, ds.findSchemas(ctx, &d.encoder)
-}
-
-// findSchemas makes the encoder use the latest schemas of its topic, if it has any.
-func (ds *destinations) findSchemas(ctx context.Context, e *recordjson.MappedEncoder) (err error) {
-	if ds.schemas == nil || e.IsPlain {
-		return nil
+	if ds.schemas == nil || d.encoder.IsPlain {
+		return d, nil
 	}
-	if e.Key, err = ds.findSchema(ctx, e.Topic+"-key"); err != nil {
-		return err
-	}
-	e.Value, err = ds.findSchema(ctx, e.Topic+"-value")
-	return err
-}
-
-func (ds *destinations) findSchema(ctx context.Context, subject string) (recordjson.Encoding, error) {
-	w, err := ds.schemas.Writer(ctx, registry.Selector{Subject: subject})
-	response, isResponse := errors.AsType[*sr.ResponseError](err)
-	isAbsent := isResponse && response.StatusCode == http.StatusNotFound && !errors.Is(err, serde.ErrTemporary)
 	const hint = "if the destination needs no schema, add --plain"
+	err = d.encoder.UseTopicSchemas(ctx)
 	switch {
 	case err == nil:
-		selector := registry.Selector{Subject: subject, Version: w.Version}
-		return recordjson.Encoding{Format: recordjson.Registry, Schema: selector}, nil
-	case isAbsent || errors.Is(err, recordjson.ErrNoRegistry):
-		return recordjson.Encoding{}, nil
+		return d, nil
 	case registry.IsForbidden(err):
-		return recordjson.Encoding{}, connector.Stopf(hint, "%v", err)
+		return nil, connector.Stopf(hint, "%v", err)
 	}
-	return recordjson.Encoding{}, &admin.Error{Message: err.Error(), Hint: hint, Err: err}
+	return nil, &admin.Error{Message: err.Error(), Hint: hint, Err: err}
 }
 
 // place chooses the partition of r, and fails if the broker would reject it. Records without a key keep the

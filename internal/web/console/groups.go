@@ -72,6 +72,7 @@ func largestLags(a admin.Activity) map[string]*int64 {
 
 func listGroups(s *session, r *http.Request) (any, error) {
 	groups, err := s.admin.ListGroups(r.Context(), nil /* states */, nil /* types */)
+	groups = slices.DeleteFunc(groups, func(g admin.GroupSummary) bool { return queue.IsRedriveGroup(g.Name) })
 	latest := s.history.latest(r.Context())
 	rows := make([]groupRow, len(groups))
 	for i, g := range groups {
@@ -114,12 +115,16 @@ func previewReset(ctx context.Context, s *session, req resetQuery) (any, error) 
 	if err != nil {
 		return nil, invalidf("%v", err)
 	}
-	return s.admin.SeekGroup(ctx, req.Name, admin.SeekOptions{
+	changes, err := s.admin.SeekGroup(ctx, req.Name, admin.SeekOptions{
 		To:         to,
 		Topics:     req.Topics,
 		Partitions: req.Partitions,
 		DryRun:     true,
 	})
+	if err != nil {
+		return nil, err
+	}
+	return map[string]any{"changes": changes, "warning": ownership.WarnOfSeek(ctx, s.admin, req.Name)}, nil
 }
 
 type reset struct {
@@ -137,7 +142,11 @@ func resetOffsets(ctx context.Context, s *session, req reset) (any, error) {
 		offsets.Set(c.Topic, c.Partition, c.After)
 	}
 	// Source only names the origin of the offsets in error messages.
-	return s.admin.SeekGroup(ctx, req.Name, admin.SeekOptions{Offsets: offsets, Source: "the preview"})
+	return s.admin.SeekGroup(ctx, req.Name, admin.SeekOptions{
+		Offsets:  offsets,
+		Source:   "the preview",
+		Expected: req.Changes,
+	})
 }
 
 func deleteGroup(ctx context.Context, s *session, req deletion) (any, error) {

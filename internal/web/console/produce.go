@@ -3,6 +3,7 @@ package console
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -34,6 +35,8 @@ type input struct {
 	// Schema is an ID. The default is the latest schema of the topic. Message is a Protobuf type in
 	// it.
 	Schema, Message string
+	// IsEdit means that the user has changed only the text of a resent key or value, and not its format.
+	IsEdit bool
 }
 
 // original names a stored record.
@@ -129,6 +132,11 @@ func (c *Console) buildRecord(ctx context.Context, s *session, req newRecord) (*
 	for _, h := range req.Headers {
 		r.Headers = append(r.Headers, kgo.RecordHeader{Key: h.Key, Value: []byte(h.Value)})
 	}
+	if req.Original != nil && req.Original.Name != req.Name {
+		if err := req.adaptToTopic(ctx, s, old); err != nil {
+			return nil, invalidf("%v", err)
+		}
+	}
 	encoder := recordjson.Encoder{Topic: req.Name, Schemas: s.schemas}
 	r.Key, encoder.Key = req.Key.resolve(old.Key)
 	r.Value, encoder.Value = req.Value.resolve(old.Value)
@@ -136,6 +144,40 @@ func (c *Console) buildRecord(ctx context.Context, s *session, req newRecord) (*
 		return nil, invalidf("%v", err)
 	}
 	return r, nil
+}
+
+// adaptToTopic gives a record that is resent to another topic the schemas of that one, if it has any.
+func (req *newRecord) adaptToTopic(ctx context.Context, s *session, old *kgo.Record) error {
+	target := recordjson.Encoder{Topic: req.Name, Schemas: s.schemas}
+	decoded := (&recordjson.Decoder{Schemas: s.schemas}).Decode(ctx, old)
+	err := target.UseTopicSchemas(ctx)
+	if registry.IsForbidden(err) && decoded.Key.Schema == "" && decoded.Value.Schema == "" {
+		return nil // the user may write to the topic without seeing its schemas
+	}
+	if err != nil {
+		return err
+	}
+	return errors.Join(req.Key.adapt(decoded.Key, target.Key), req.Value.adapt(decoded.Value, target.Value))
+}
+
+func (in *input) adapt(old recordjson.Field, target recordjson.Encoding) error {
+	isUnchanged := in.Format == "original" && old.Bytes != nil
+	if !target.Format.HasSchema() || (!isUnchanged && !in.IsEdit) {
+		return nil
+	}
+	if old.Format == recordjson.Base64 {
+		return errors.New("the record has binary data where the topic has a schema")
+	}
+	text := in.Text
+	if isUnchanged {
+		text = string(old.Readable())
+	}
+	if old.Format == recordjson.Text {
+		quoted, _ := json.Marshal(text) // a string cannot fail
+		text = string(quoted)
+	}
+	*in = input{Format: string(target.Format), Text: text}
+	return nil
 }
 
 // resolve returns the data of the input and how to encode it.

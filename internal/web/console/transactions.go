@@ -3,6 +3,7 @@ package console
 import (
 	"context"
 	"net/http"
+	"time"
 
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/core/access"
@@ -42,7 +43,13 @@ func (c *Console) listTransactions(s *session, r *http.Request) (any, error) {
 	return listResult(open, listErr)
 }
 
-func abortTransaction(ctx context.Context, s *session, req named) (any, error) {
+// shownTransaction names the transaction that the user has seen.
+type shownTransaction struct {
+	Name    string
+	Started time.Time
+}
+
+func abortTransaction(ctx context.Context, s *session, req shownTransaction) (any, error) {
 	// The last argument limits the wait, so that it ends before the HTTP request times out.
-	return s.admin.AbortTxn(ctx, req.Name, requestTimeout/2)
+	return s.admin.AbortTxn(ctx, req.Name, &req.Started, requestTimeout/2)
 }

@@ -167,7 +167,9 @@ const presets = {
     label: 'Other: a single ACL',
     fields: singleAclFields,
     acls: ({ permission, operation, resourceType, pattern, name }) =>
-      name ? [{ permission, operation, resourceType, pattern, name }] : [],
+      (resourceType === 'topic' ? name.split(',') : [name]) // only the name of a topic cannot have a comma
+        .map((text) => ({ permission, operation, resourceType, pattern, name: text.trim() }))
+        .filter((acl) => acl.name),
   },
 };
 
@@ -237,7 +239,7 @@ function createDialog(operations, { principal, topic, usesGroups }) {
       preview,
     ],
     async submit(values) {
-      const who = { principal: values.principal.trim(), host: values.host.trim() };
+      const who = { principal: values.principal, host: values.host };
       const acls = presets[values.preset].acls(values).map((acl) => ({ ...acl, ...who }));
       if (!acls.length) throw new Error('enter the name of a resource');
       await post('acl/create', acls);

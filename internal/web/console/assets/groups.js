@@ -19,6 +19,7 @@ import {
   stateBadge,
   stats,
   table,
+  warningNotice,
 } from './widgets.js';
 
 // topicList links the first few topics.
@@ -217,10 +218,11 @@ function resetDialog({ name, members, partitions }) {
   });
 }
 
-function previewDialog(name, changes) {
-  const effect = ({ before, after }) => {
+function previewDialog(name, { changes, warning }) {
+  const effect = ({ before, after, unfinished }) => {
     if (before == null) return 'New';
     if (after === before) return muted('Unchanged');
+    if (unfinished != null) return queueEffect(before, after, unfinished);
     if (after < before) return `Reads ${number(difference(before, after))} again`;
     return `Skips ${number(difference(after, before))}`;
   };
@@ -240,10 +242,17 @@ function previewDialog(name, changes) {
     title: 'Apply these offsets?',
     action: 'Apply',
     danger: true,
-    content: list,
+    content: [warning && warningNotice(warning), list],
     submit: () =>
       post('group/reset', { name, changes }).then(() => `Reset the offsets of ${plural(changes.length, 'partition')}`),
   });
+}
+
+// queueEffect describes the reset of a queue's partition. It forgets which jobs are finished, and the redriven ones.
+function queueEffect(before, after, unfinished) {
+  const dropped = `Drops those of ${plural(unfinished, 'unfinished job')} that are before ${number(after)}`;
+  const repeated = after < before ? `${number(difference(before, after))} finished ones, and ` : '';
+  return `${dropped}. Runs ${repeated}all later jobs again.`;
 }
 
 export function transactionsPage(page) {
@@ -252,7 +261,8 @@ export function transactionsPage(page) {
       title: 'Abort transaction?',
       action: 'Abort transaction',
       text: ['The open transaction of ', h('code', t.id), ' is aborted, and its producer is fenced.'],
-      submit: () => post('transaction/abort', { name: t.id }).then(() => `Aborted the transaction of ${t.id}`),
+      submit: () =>
+        post('transaction/abort', { name: t.id, started: t.started }).then(() => `Aborted the transaction of ${t.id}`),
     });
   const list = table({
     filter: 'Filter transactions',

@@ -205,8 +205,13 @@ function ownGroups() {
 function sidebar(navigation) {
   const logOut = async () => {
     closePage(); // its requests would report that the session has ended
-    const { wasSingleSignOn, providerLogout } = await post('logout').catch(() => ({}));
-    start(wasSingleSignOn && providerLogoutNotice(providerLogout));
+    try {
+      const { wasSingleSignOn, providerLogout } = await post('logout');
+      start(wasSingleSignOn && providerLogoutNotice(providerLogout));
+    } catch (error) {
+      const failure = [errorNotice(error), button('Log out', logOut)];
+      fill(document.body, h('main.login', brand(), h('h1', 'You are still logged in'), failure));
+    }
   };
   return h(
     'aside',
@@ -232,7 +237,7 @@ async function showPage() {
   page = opened;
   fill(document.body, sidebar(navigation), opened.element);
   // If this request fails, so do those of the page, which shows the cause.
-  const offered = await get('permissions', { name: opened.params.name }).catch(() => may);
+  const offered = await opened.waitFor(get('permissions', { name: opened.params.name })).catch(() => may);
   if (page !== opened) return;
   may = offered;
   opened.may = offered;

@@ -1,5 +1,8 @@
-import { fill, h, link } from './dom.js';
-import { errorNotice, warningNotice } from './widgets.js';
+import { fill, h, link, time } from './dom.js';
+import { errorNotice, muted, warningNotice } from './widgets.js';
+
+const patienceMs = 7000; // with the pause between two polls, a silent broker is noticed within 15 seconds
+const slowNotice = () => warningNotice('the broker that serves this console has not answered yet');
 
 // Page is the content area for one visit of a URL.
 export class Page {
@@ -47,34 +50,55 @@ export class Page {
   }
 
   // poll calls load now, after each change, and periodically while the page is visible. The first
-  // call follows the rendering. After an error, the page keeps its last content below a notice.
+  // call follows the rendering. After an error, or while an answer is overdue, the page keeps its last
+  // content, dimmed, below a notice with its time.
   poll(load, milliseconds = 5000) {
     const { signal } = this.#closed;
     const failure = h('div.slot');
     let timer;
     let running = false;
     let again = false;
-    let loaded = false;
+    let loadedAt;
+    const report = (notice) => {
+      const age = notice && loadedAt && h('p.outdated', muted(`This page shows the state of ${time(loadedAt)}.`));
+      fill(failure, notice, age);
+    };
     const run = async () => {
       clearTimeout(timer);
       if (signal.aborted) return;
       again = running; // a change during a call needs another call
       if (running) return;
       running = true;
+      const overdue = setTimeout(() => failure.firstChild || report(slowNotice()), patienceMs);
       try {
-        if (!document.hidden || !loaded) await load();
-        loaded = true;
-        fill(failure);
+        if (!document.hidden || !loadedAt) {
+          await load();
+          loadedAt = Date.now();
+          report();
+        }
       } catch (error) {
-        fill(failure, errorNotice(error));
+        report(errorNotice(error));
       }
-      failure.classList.toggle('fatal', !loaded);
+      clearTimeout(overdue);
+      failure.classList.toggle('fatal', !loadedAt);
       running = false;
       timer = setTimeout(run, again ? 0 : milliseconds);
     };
     this.#failure.append(failure);
     for (const event of ['refresh', 'visibilitychange']) this.listen(event, run);
     queueMicrotask(run);
+  }
+
+  // waitFor returns the result of a request that precedes the content, and says meanwhile if it is overdue.
+  async waitFor(request) {
+    const notice = slowNotice();
+    const overdue = setTimeout(() => this.#failure.append(notice), patienceMs);
+    try {
+      return await request;
+    } finally {
+      clearTimeout(overdue);
+      notice.remove();
+    }
   }
 
   // pollList passes the rows from load to update, and shows a warning while they are incomplete.

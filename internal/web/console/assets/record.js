@@ -202,20 +202,29 @@ function partFields(part, control, original, subject) {
   control.readOnly = !!original?.truncated;
   format.disabled = control.readOnly;
   control.addEventListener('input', () => {
-    if (format.value === 'null' && control.value) format.value = 'text';
+    if (format.value === 'null' && control.value) format.value = newFormat;
+  });
+  format.addEventListener('change', () => {
+    if (format.value === 'null') control.value = '';
   });
   const initial = { text: control.value, format: format.value };
+  // A control has only LF, or no line endings at all.
+  const hasOnlyCRLF = original?.text.includes('\r\n') && !/[\r\n]/.test(original.text.replaceAll('\r\n', ''));
+  const restore = (text) => (hasOnlyCRLF ? text.replaceAll('\n', '\r\n') : text);
   const read = () => {
-    const keepsFormat = isResent && format.value === initial.format;
-    if (keepsFormat && control.value === initial.text) return { format: 'original' };
+    const isEdit = isResent && format.value === initial.format;
+    if (isEdit && control.value === initial.text) return { format: 'original' };
     if (part === 'key' && !control.value) return { format: 'null' };
     return {
       format: format.value,
-      text: control.value,
-      ...(keepsFormat && { schema: original?.schema, message: original?.message }),
+      text: restore(control.value),
+      ...(isEdit && { isEdit, schema: original?.schema, message: original?.message }),
     };
   };
-  return [field(capitalize(part), control), field(`${capitalize(part)} format`, format), read];
+  const sideEffect =
+    (original && restore(initial.text) !== original.text && 'An edit also changes its line endings.') ||
+    (original?.format === 'protobuf' && 'An edit also drops the fields that its schema does not have.');
+  return [field(capitalize(part), control, sideEffect), field(`${capitalize(part)} format`, format), read];
 }
 
 // produceDialog writes a new record, which may start as a copy of one in the topic. subjects is the result of
@@ -223,7 +232,7 @@ function partFields(part, control, original, subject) {
 export function produceDialog(name, { record, subjects }) {
   const [key, keyFormat, readKey] = partFields(
     'key',
-    input('key', { placeholder: 'No key' }),
+    input('key', { placeholder: 'No key', 'data-exact': true }),
     record?.key,
     subjects?.key,
   );
@@ -251,7 +260,7 @@ export function produceDialog(name, { record, subjects }) {
     title: record ? 'Resend record' : 'Produce record',
     action: 'Produce',
     content: [
-      record && field('Topic', topic),
+      record && field('Topic', topic, 'Another topic gets the record with its own schema, if it has one.'),
       h('div.row', key, keyFormat),
       value,
       h('div.row', valueFormat, field('Partition', partition), field('Partitioner', partitioner)),

@@ -1,6 +1,6 @@
 // Browsing and tailing records. Keys, values and headers are untrusted.
 import { post } from './api.js';
-import { fill, h, link, number, plural, setParams, time } from './dom.js';
+import { difference, fill, h, link, number, plural, setParams, time } from './dom.js';
 import { formatSelect, preview, readFullRecord, recordDetails } from './record.js';
 import {
   bulletList,
@@ -271,10 +271,12 @@ function singleRecord(page, name) {
   );
 }
 
-// download saves whole records, one on each line, in the JSON form that moldau produce reads.
+// download saves whole records, one on each line, in the JSON form that moldau produce reads. They are in the
+// order of their offsets, whatever the list shows, so that the last value of a key stays the last.
 async function download(query, records) {
   const lines = [];
-  for (const { line, partition, offset } of records) {
+  const sorted = records.toSorted((a, b) => a.partition - b.partition || Number(difference(a.offset, b.offset)));
+  for (const { line, partition, offset } of sorted) {
     const whole = line ?? (await readFullRecord(query, partition, offset)).line;
     if (!whole)
       throw new Error(`offset ${offset} of partition ${partition} is too large to download; use moldau consume`);

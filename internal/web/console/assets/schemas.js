@@ -179,9 +179,14 @@ function confirmDeletion(page, name) {
   });
 }
 
-// findSubjects returns the subjects of the key and the value of a topic, as far as they exist and can be read.
+// findSubjects returns the subjects of the key and the value of a topic, as far as they exist and may be read.
+// It fails if that is unknown.
 export async function findSubjects(topic) {
-  const find = (part) => get('schema', { name: `${topic}-${part}` }).catch(() => null);
+  const find = (part) =>
+    get('schema', { name: `${topic}-${part}` }).catch((error) => {
+      if (error.status === 404 || error.status === 403) return null;
+      throw error;
+    });
   const [key, value] = await Promise.all([find('key'), find('value')]);
   return { key, value };
 }

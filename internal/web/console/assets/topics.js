@@ -7,6 +7,7 @@ import {
   bytes,
   difference,
   duration,
+  fill,
   groupLink,
   h,
   link,
@@ -37,6 +38,7 @@ import {
   card,
   checkbox,
   empty,
+  errorNotice,
   notice,
   numeric,
   slot,
@@ -205,13 +207,24 @@ export function topicPage(page) {
       : card(null, empty('You may not read the records', 'That needs READ on the topic.'));
   let described;
   let subjects = {};
+  const produceFailure = h('div.slot');
+  // A guess at the format could put plain text into a topic that has a schema.
+  async function produce() {
+    fill(produceFailure);
+    try {
+      produceDialog(name, { subjects: session.subjects ? await page.waitFor(findSubjects(name)) : {} });
+    } catch (error) {
+      fill(produceFailure, errorNotice(new Error(`cannot tell whether the topic has a schema: ${error.message}`)));
+    }
+  }
   page.setHeader({
     title: name,
     parent: ['topics', 'Topics'],
     status,
-    actions: may.produce && button('Produce record', () => produceDialog(name, { subjects }), 'primary'),
+    actions: may.produce && button('Produce record', produce, 'primary'),
   });
   page.show(
+    produceFailure,
     refusals,
     totals,
     page.tabs(
@@ -237,7 +250,7 @@ export function topicPage(page) {
   });
   if (!session.subjects) return;
   page.poll(async () => {
-    subjects = await findSubjects(name);
+    subjects = await findSubjects(name).catch(() => ({})); // the page works without its registry
     if (described) totals.update(described, subjects);
   }, 30000);
 }

@@ -13,11 +13,11 @@ export const notice = (tone, title, ...details) =>
     icon({ good: 'ok', info: 'info' }[tone] ?? 'warning'),
     h('div', h('strong', title), details),
   );
-export const warningNotice = (message) => notice('warn', capitalize(message));
+export const warningNotice = (message) => notice('warn', asSentence(message));
 // asSentence keeps the case of a first word that is a name, such as user:alice or retention.ms.
 const asSentence = (message) => (/^[a-z]+[.:_]\w/.test(message) ? message : capitalize(message));
 export const errorNotice = (error) =>
-  notice('bad', asSentence(error.message), error.hint && h('p', capitalize(error.hint)));
+  notice('bad', asSentence(error.message), error.hint && h('p', asSentence(error.hint)));
 
 // stats shows [name, value] pairs. It skips arguments that are false or missing.
 export const stats = (...pairs) =>
@@ -28,7 +28,7 @@ export const stats = (...pairs) =>
 
 // bulletList shows sentences, and says how many are beyond the limit.
 export function bulletList(texts, { limit = Infinity } = {}) {
-  const items = texts.slice(0, limit).map((text) => h('li', capitalize(text)));
+  const items = texts.slice(0, limit).map((text) => h('li', asSentence(text)));
   return h('ul', items, texts.length > limit && h('li', `And ${number(texts.length - limit)} more`));
 }
 
@@ -200,7 +200,8 @@ export const select = (name, options, attributes) =>
   );
 
 // form returns a form that calls submit with its values by name, and shows an error that it throws. If that
-// is a risk, and the user accepts it, the next values have it as accepted.
+// is a risk, and the user accepts it, the next values have it as accepted. Text inputs lose the spaces that a
+// paste brings along, unless they have data-exact or still hold the name of an existing object.
 export function form(content, buttons, submit) {
   const failure = h('div.slot');
   const element = h('form', content, failure, h('footer', buttons));
@@ -208,6 +209,10 @@ export function form(content, buttons, submit) {
     event.preventDefault();
     if (element.ariaBusy) return;
     element.ariaBusy = 'true';
+    for (const control of element.querySelectorAll('input:not([data-exact])')) {
+      const isTyped = control.type === 'text' && control.value !== control.defaultValue;
+      if (isTyped) control.value = control.value.trim();
+    }
     const values = Object.fromEntries(new FormData(element));
     fill(failure);
     try {
@@ -227,19 +232,29 @@ function riskNotice(risk) {
 }
 
 // dialog opens a modal form. It closes when submit succeeds, shows a text that submit returns, and
-// refreshes the page.
+// refreshes the page. It cannot be cancelled while submit runs, because that would not stop the work.
 export function dialog({ title, content, action, danger, submit }) {
   const close = () => element.close();
+  const cancel = button('Cancel', close);
   const buttons = [
-    button('Cancel', close),
+    cancel,
     h(danger ? 'button.destructive' : 'button.primary', { type: 'submit' }, action),
   ];
   const element = h(
     'dialog',
-    { 'aria-label': title, onclose: () => element.remove() },
+    {
+      'aria-label': title,
+      onclose: () => element.remove(),
+      oncancel: (event) => cancel.disabled && event.preventDefault(),
+    },
     h('h2', title),
     form(content, buttons, async (values) => {
-      const message = await submit(values);
+      cancel.disabled = true;
+      element.setAttribute('closedby', 'none');
+      const message = await (async () => submit(values))().finally(() => {
+        cancel.disabled = false;
+        element.removeAttribute('closedby');
+      });
       close();
       if (message) toast(message);
       dispatchEvent(new Event('refresh'));
@@ -247,7 +262,7 @@ export function dialog({ title, content, action, danger, submit }) {
   );
   document.body.append(element);
   element.showModal();
-  if (!element.querySelector('input, select, textarea')) buttons[0].focus(); // so that Enter confirms nothing
+  if (!element.querySelector('input, select, textarea')) cancel.focus(); // so that Enter confirms nothing
 }
 
 // confirm asks before a destructive action. If name is set, the user must type it.
@@ -258,10 +273,10 @@ export function confirm({ title, text, action, name, submit }) {
     danger: true,
     content: [
       h('p', text),
-      name && field(['Type ', h('code', name), ' to confirm'], input('confirmation', { required: true })),
+      name && field(['Type ', h('code', name), ' to confirm'], input('confirmation', { required: !!name.trim() })),
     ],
     submit(values) {
-      if (name && values.confirmation !== name) throw new Error('the name does not match');
+      if (name && values.confirmation !== name.trim()) throw new Error('the name does not match');
       return submit(values);
     },
   });
