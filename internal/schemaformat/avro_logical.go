@@ -1,6 +1,9 @@
 package schemaformat
 
-import "strings"
+import (
+	"strings"
+	"time"
+)
 
 // compareMeanings finds a logical type with which a reader would take the writer's number for another.
 // Adding or removing one passes, because a plain long or bytes does not say what it means.
@@ -36,6 +39,23 @@ func (t *avroType) meaning() string {
 		return "a date"
 	case isInteger && hasUnit && (quantity == "time" || quantity == "timestamp"):
 		return "a " + quantity + " in " + unit
+	case isInteger:
+		return TimeUnitOf(t.attributes.get("connect.name").str()).meaning()
 	}
 	return ""
+}
+
+// meaning uses the words of the logical types, so that Debezium's names can be compared with them.
+func (u TimeUnit) meaning() string {
+	units := map[time.Duration]string{time.Millisecond: "millis", time.Microsecond: "micros", time.Nanosecond: "nanos"}
+	switch unit := units[u.Length]; {
+	case u.Length == 0:
+		return ""
+	case unit == "":
+		return "a date"
+	case u.IsSinceEpoch:
+		return "a timestamp in " + unit
+	default:
+		return "a time in " + unit
+	}
 }

@@ -13,6 +13,7 @@ func TestAvroMisreadings(t *testing.T) {
 	t.Parallel()
 	logical := func(base, name string) string { return `{"type":"` + base + `","logicalType":"` + name + `"}` }
 	millis, micros := logical("long", "timestamp-millis"), logical("long", "timestamp-micros")
+	debezium := func(name string) string { return `{"type":"long","connect.name":"io.debezium.time.` + name + `"}` }
 	fixed := func(scale int) string {
 		return fmt.Sprintf(`{"type":"fixed","name":"D","size":8,"logicalType":"decimal","precision":9,"scale":%d}`, scale)
 	}
@@ -26,6 +27,9 @@ func TestAvroMisreadings(t *testing.T) {
 		{`"string"`, logical("string", "uuid"), "BF"},
 		{millis, micros, "-"},
 		{millis, `"long"`, "BF"},
+		{debezium("Timestamp"), debezium("MicroTimestamp"), "-"},
+		{debezium("Timestamp"), micros, "-"},
+		{debezium("Timestamp"), millis, "BF"},
 		{millis, logical("long", "local-timestamp-millis"), "BF"},
 		{micros, logical("long", "time-micros"), "-"},
 		{logical("int", "time-millis"), logical("long", "time-micros"), "-"},
@@ -43,15 +47,17 @@ func TestProtobufMisreadings(t *testing.T) {
 	t.Parallel()
 	const old = `int32 net = 1; int32 tax = 2; E e = 3; enum E { NEW = 0; PAID = 1; }`
 	for fields, verdict := range map[string]string{
-		`int32 net = 2; int32 tax = 1;`:                    "-",
-		`int32 net = 1; int32 fee = 2; int32 tax = 4;`:     "-",
-		`int32 net = 1; int32 tax = 4;`:                    "-",
-		`reserved 1; int32 net = 2;`:                       "-",
-		`reserved 2; int32 net = 1; string tax = 4;`:       "BF",
-		`int32 tax = 2; int32 amount = 1;`:                 "BF",
-		`E e = 3; enum E { NEW = 0; SENT = 1; PAID = 2; }`: "F",
-		`E e = 3; enum E { PAID = 0; NEW = 1; }`:           "-",
-		`E e = 3; enum E { NEW = 0; DONE = 1; SENT = 2; }`: "BF",
+		`int32 net = 2; int32 tax = 1;`:                     "-",
+		`int32 net = 1; int32 fee = 2; int32 tax = 4;`:      "-",
+		`int32 net = 1; int32 tax = 4;`:                     "-",
+		`reserved 1; int32 net = 2;`:                        "-",
+		`reserved 2; int32 net = 1; string tax = 4;`:        "BF",
+		`int32 tax = 2; int32 amount = 1;`:                  "BF",
+		`E e = 3; enum E { NEW = 0; SENT = 1; PAID = 2; }`:  "-",
+		`int32 old = 2 [deprecated = true]; int64 tax = 4;`: "BF",
+		`int32 old = 2 [deprecated = true]; int32 tax = 1;`: "-",
+		`E e = 3; enum E { PAID = 0; NEW = 1; }`:            "-",
+		`E e = 3; enum E { NEW = 0; DONE = 1; SENT = 2; }`:  "BF",
 	} {
 		message := func(fields string) string { return `syntax = "proto3"; message M { ` + fields + ` }` }
 		pair{Type: Protobuf, Old: message(old), New: message(fields), Verdict: verdict}.check(t)

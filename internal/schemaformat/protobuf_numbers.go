@@ -8,7 +8,7 @@ import (
 
 // compareFieldNumbers finds the fields that keep their names and change their numbers. A reader would
 // see their values in another field, or not at all. That passes only if one schema reserves the number
-// that it has given up, which is how a field is replaced on purpose.
+// that it has given up, or keeps it for a deprecated field. That is how a field is replaced on purpose.
 func (c protoChecker) compareFieldNumbers(reader, writer *messageProto, at *path) (problems []problem) {
 	read, written := numbersByName(reader), numbersByName(writer)
 	for _, f := range reader.GetField() {
@@ -22,7 +22,8 @@ func (c protoChecker) compareFieldNumbers(reader, writer *messageProto, at *path
 		// A number that a third field has had or gets is misread, whatever is reserved.
 		isReplaced := reserves(writer, f.GetNumber()) || reserves(reader, number)
 		isShared := c.hasNumber(writer, f.GetNumber()) || c.hasNumber(reader, number)
-		if !isReplaced || isShared {
+		isRetired := c.retires(writer, reader, f.GetNumber(), number) || c.retires(reader, writer, number, f.GetNumber())
+		if !isRetired && (!isReplaced || isShared) {
 			problems = c.merge(problems, c.misreadingf(at.child(f.GetName()), "the field has the number %d in %s, "+
 				"but %d in %s; keep its number, or reserve that and take an unused one",
 				f.GetNumber(), c.reader, number, c.writer))
@@ -45,6 +46,12 @@ func (c protoChecker) hasNumber(m *messageProto, number int32) bool {
 	return slices.ContainsFunc(m.GetField(), func(f *fieldProto) bool { return f.GetNumber() == number })
 }
 
+// retires reports whether next has a deprecated field with the number old, and previous lacks the number now.
+func (c protoChecker) retires(next, previous *messageProto, old, now int32) bool {
+	isRetired := func(f *fieldProto) bool { return f.GetNumber() == old && f.GetOptions().GetDeprecated() }
+	return !c.hasNumber(previous, now) && slices.ContainsFunc(next.GetField(), isRetired)
+}
+
 func reserves(m *messageProto, number int32) bool {
 	return slices.ContainsFunc(m.GetReservedRange(), func(r *descriptorpb.DescriptorProto_ReservedRange) bool {
 		return r.GetStart() <= number && number < r.GetEnd()
@@ -64,9 +71,16 @@ func (c protoChecker) compareEnumNumbers(reader, writer *enumProto, at *path) []
 			numbers[v.GetName()] = v.GetNumber()
 			names[v.GetNumber()] = v.GetName()
 		}
+		written := make(map[string]bool)
+		for _, v := range writer.GetValue() {
+			written[v.GetName()] = true
+		}
 		for _, v := range writer.GetValue() {
 			number, hasName := numbers[v.GetName()]
-			if readAs := names[v.GetNumber()]; hasName && number != v.GetNumber() && readAs != "" {
+			readAs := names[v.GetNumber()]
+			isAlias := hasName && number == v.GetNumber()
+			// If neither name is in the other enum, the value was renamed.
+			if readAs != "" && !isAlias && (hasName || written[readAs]) {
 				problems = c.merge(problems, c.misreadingf(at, "%s would read as %.200s what %s writes as %.200s; "+
 					"keep the numbers of the values", c.reader, readAs, c.writer, v.GetName()))
 			}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/apache/iceberg-go"
 
-	"github.com/moldau/moldau/internal/connector"
+	"github.com/moldau/moldau/internal/schemaformat"
 )
 
 const (
@@ -25,7 +25,7 @@ const (
 
 // connectShape returns the column for a logical type of Debezium or Kafka Connect, or nil.
 func connectShape(name string) *shape {
-	s := &shape{kind: primitiveKind, unit: connector.TimeUnitOf(name)}
+	s := &shape{kind: primitiveKind, unit: schemaformat.TimeUnitOf(name)}
 	switch {
 	case name == "io.debezium.time.ZonedTimestamp":
 		s.primitive = iceberg.TimestampTzType{}

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/moldau/moldau/internal/connector"
 	"github.com/moldau/moldau/internal/connector/postgres"
+	"github.com/moldau/moldau/internal/schemaformat"
 )
 
 // Debezium writes most dates, times and intervals as numbers. Their unit depends on the type in the
@@ -46,7 +46,7 @@ func ParseTimeUnit(name string) (time.Duration, error) {
 }
 
 func unitOfLogicalType(name string) timeUnit {
-	unit := connector.TimeUnitOf(name)
+	unit := schemaformat.TimeUnitOf(name)
 	return timeUnit{length: unit.Length, isSinceEpoch: unit.IsSinceEpoch, isUTC: unit.IsUTC}
 }
 

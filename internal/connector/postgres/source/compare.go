@@ -1,7 +1,6 @@
 package source
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"reflect"
@@ -157,8 +156,11 @@ func (s *session) adoptDefinition(ctx context.Context, t *table, next *definitio
 		return err
 	}
 	// Partitions come and go every day, so they cause no copy.
-	if cause := cmp.Or(known.partitionDifference(next), attached); cause != "" {
-		s.warn(t, cause)
+	if cause := known.partitionDifference(next); cause != "" {
+		s.warnOfRemovedRows(t, cause)
+	}
+	if attached != "" {
+		s.warn(t, attached)
 	}
 	s.noteConversions(t, next)
 	if err := s.handleDifference(ctx, t, t.differenceUnder(next)); err != nil {
@@ -216,7 +218,7 @@ func (d *definition) partitionDifference(next *definition) string {
 	leaves := 0
 	for _, p := range d.Parts {
 		if now := next.part(p.OID); now == nil || now.AttachedBy != p.AttachedBy {
-			return fmt.Sprintf("the partition %s was detached or dropped", p.Name)
+			return fmt.Sprintf("the partition %s %s", p.Name, causeDropped)
 		}
 		if p.Kind == kindTable {
 			leaves++
@@ -226,7 +228,7 @@ func (d *definition) partitionDifference(next *definition) string {
 	rewritten := d.rewrittenParts(next)
 	isWholeTable := d.Kind == kindTable || (len(rewritten) == leaves && leaves > 1)
 	if len(rewritten) > 0 && !isWholeTable {
-		return fmt.Sprintf("the partition %s was truncated or rewritten", rewritten[0].Name)
+		return fmt.Sprintf("the partition %s %s", rewritten[0].Name, causeTruncated)
 	}
 	return ""
 }

@@ -149,6 +149,7 @@ func (s *stream) beginCopy(ctx context.Context, t *table, topic *topicInfo) erro
 	t.KeyForm, t.KeySchemaID = e.keyForm, e.keySchemaID
 	if !t.SkipsCopy { // only a copy corrects the older records
 		t.Warning, t.loggedWarning = "", ""
+		t.KeepsRemovedRows = false
 	}
 	switch {
 	case !t.IsCopyRequested:

@@ -16,6 +16,7 @@ func TestEncodings(t *testing.T) {
 		resyncKeyPrefix:              golden.JSON[ResyncOptions](),
 		dismissalKeyPrefix:           []byte(dismissalValue),
 		"harmless warnings":          fmt.Appendf(nil, "%q", []string{causeSkippedCopy, causeOmittedValues, causeDeletedRecords, causeOtherProducer}),
+		"warnings of removed rows":   fmt.Appendf(nil, "%q", []string{causeDropped, causeTruncated}),
 		"version with escaped names": fmt.Append(nil, escapedNamesVersion),
 		"version and phases":         fmt.Append(nil, firstVersion, []phase{phaseCopying, phaseStreaming, phaseResyncing}),
 	})

@@ -23,6 +23,12 @@ const (
 	causeOtherProducer  = "another producer has written"
 )
 
+// The ends of the warnings about rows that have left with their partition. They are stored too.
+const (
+	causeDropped   = "was detached or dropped"
+	causeTruncated = "was truncated or rewritten"
+)
+
 func isChangeOfRows(cause string) bool {
 	others := []string{causeSkippedCopy, causeOmittedValues, causeDeletedRecords, causeOtherProducer}
 	isStartOfCause := func(start string) bool { return strings.HasPrefix(cause, start) }
@@ -32,6 +38,19 @@ func isChangeOfRows(cause string) bool {
 func (t *table) isOutdated() bool {
 	hasDifference := isChangeOfRows(t.Warning) || len(t.Conversions) > 0
 	return hasDifference && !t.IsDismissed && !t.awaitsCopy() && t.current != nil
+}
+
+// warnOfRemovedRows is warn for rows that have left with their partition. Jobs drop partitions every day,
+// so a dismissal covers later ones too. Any other change of rows is the more important cause.
+func (s *session) warnOfRemovedRows(t *table, cause string) {
+	hasOtherAlarm := isChangeOfRows(t.Warning) && !isRemovalOfRows(t.Warning) && !t.IsDismissed
+	if !t.KeepsRemovedRows && !hasOtherAlarm {
+		s.warn(t, cause)
+	}
+}
+
+func isRemovalOfRows(cause string) bool {
+	return strings.HasSuffix(cause, causeDropped) || strings.HasSuffix(cause, causeTruncated)
 }
 
 // warn reports until the next copy that the older records of a table may differ from its rows.
@@ -92,8 +111,7 @@ func (s *session) applyDismissals(ctx context.Context) error {
 		for _, t := range s.tables {
 			hasWarning := t.Warning != "" || len(t.Conversions) > 0
 			if hasWarning && (name == "" || name == t.Name.String()) {
-				t.IsDismissed = true
-				t.hasUnsavedState = true
+				t.dismiss()
 				s.Runner.Log.Info("dismissed the warning about older records", "table", t.Name.String())
 			}
 		}
@@ -102,4 +120,10 @@ func (s *session) applyDismissals(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+func (t *table) dismiss() {
+	t.IsDismissed = true
+	t.KeepsRemovedRows = t.KeepsRemovedRows || isRemovalOfRows(t.Warning)
+	t.hasUnsavedState = true
 }

@@ -84,6 +84,8 @@ type table struct {
 	Conversions []string `json:"conversions,omitempty"`
 	// IsDismissed says that a user has accepted the differences that Warning and Conversions describe.
 	IsDismissed bool `json:"isDismissed,omitempty"`
+	// KeepsRemovedRows says that a user has accepted that the topic keeps the rows of dropped partitions.
+	KeepsRemovedRows bool `json:"keepsRemovedRows,omitempty"`
 	// Copy is nil unless a copy has begun and not ended.
 	Copy *tableCopy `json:"copy,omitempty"`
 	// CopyCause says why the source has decided on the awaited or running copy.
