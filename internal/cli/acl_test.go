@@ -102,7 +102,7 @@ func TestACLsForGroupsWithoutTheSetting(t *testing.T) {
 	const read = " --operation read --topic orders"
 	s.expect("acl create --principal Group:shop"+read, exitOK, config.GroupsClaimKey)
 	s.expect("acl create --principal Group:interns --deny"+read, exitOK, "created 1 ACL")
-	s.expect("acl create --principal Groups:shop"+read, exitOK, "warning: Groups:shop matches no client")
+	s.expect("acl create --principal Groups:shop"+read, exitUsage, "Groups:shop")
 	s.expect("acl explain --principal alice --member-of shop"+read, exitOK, "DENIED")
 	s.expect("acl explain --principal Group:shop"+read, exitOK, config.GroupsClaimKey)
 	s.apply(`acls: [{principal: "Group:ops", operations: read, topic: t}]`, "", exitOK, config.GroupsClaimKey)

@@ -164,7 +164,8 @@ func TestConsoleAsksBeforeDataLoss(t *testing.T) {
 	for _, c := range []struct{ path, body, risk string }{
 		{"topic/config", `{"name":"empty","key":"retention.ms","value":"1h"}`, ""},
 		{"topic/partitions", `{"name":"empty","partitions":2}`, ""},
-		{"topic/partitions", `{"name":"orders","partitions":2}`, "orders: with more partitions, new records of a key"},
+		{"topic/partitions", `{"name":"orders","partitions":2}`,
+			"orders: with more partitions, new records of a key can go to another partition than its old ones"},
 		// The topic has 100 hours. Broker 3 has 99, and then 103 as the others.
 		{"topic/config", `{"name":"orders","key":"retention.ms"}`, "orders: the inherited retention.ms=99h" + loss},
 		{"broker/config", `{"name":"3","key":"log.retention.ms","value":"103h"}`, ""},

@@ -161,7 +161,7 @@ func (d documentedCommand) check(root *cobra.Command) error {
 			return nil // the rest is a command of another program
 		case strings.HasPrefix(word, "-") && word != "-":
 			rest, err = d.checkFlag(cmd, word, rest)
-		case !cmd.HasSubCommands():
+		case !command.TakesOnlySubcommands(cmd) && !hasSubcommand(cmd, word):
 			args = append(args, word)
 		case placeholder.MatchString(word):
 			return nil
@@ -177,6 +177,11 @@ func (d documentedCommand) check(root *cobra.Command) error {
 		return nil
 	}
 	return cmd.ValidateArgs(args)
+}
+
+func hasSubcommand(parent *cobra.Command, name string) bool {
+	_, err := findSubcommand(parent, name)
+	return err == nil
 }
 
 func findSubcommand(parent *cobra.Command, name string) (*cobra.Command, error) {

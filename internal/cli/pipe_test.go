@@ -78,6 +78,22 @@ func TestPipeRoutesARange(t *testing.T) {
 	s.expectPipe(exitFailed, "has lost the records", "loop", "--topics", "in", "--to", "to-1")
 }
 
+func TestPipeRefusesOrdinaryMistakes(t *testing.T) {
+	s := pipeShell(t, "in", "out")
+	s.mustRun(`{"timestamp":"2026-01-05T00:00:00Z","value":{"n":1,"email":"a@b","phone":"1"}}
+		{"timestamp":"2026-01-01T00:00:00Z","value":{"n":2,"email":"c@d","phone":"2"}}`, "produce", "in", "--json")
+	mask := []string{"mask", "--topics", "in", "--to", "out"}
+	s.expectPipe(exitUsage, "did you mean --dry-run", append(mask, "--dryrun")...)
+	s.expectPipe(exitFailed, ".value.emial, but that field is missing", append(mask, "--map", "del(.value.emial)")...)
+	s.expectPipe(exitFailed, "are out of order", append(mask, "--until", "@2026-01-02")...)
+
+	mask = append(mask, "--map", "del(.value.email)", "--map", "del(.value.phone)", "--filter", ".value.n > 1", "--filter", "true")
+	s.expectPipe(exitOK, "written=1", mask...)
+	s.expectRecords("out", "%v", `{"n":2}`)
+	s.expectPipe(exitOK, "continuing at the committed offsets", mask...)
+	s.mustRun("", "group", "seek", "moldau-pipe-mask", "--to", "start")
+}
+
 func avroOfStrings(fields ...string) string {
 	for i, name := range fields {
 		fields[i] = fmt.Sprintf(`{"name":%q,"type":"string"}`, name)

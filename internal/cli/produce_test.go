@@ -75,6 +75,19 @@ func TestProduceImportsCSVAndContinues(t *testing.T) {
 	}
 }
 
+func TestProduceJoinsFieldsToAKey(t *testing.T) {
+	s, topic := brokerShell(t)
+	s.mustRun("", "topic", "create", topic)
+	const file = "a,b\n1,23\n"
+	if r := s.run(file, "produce", topic, "--csv", "--key-from", ".value.a + .value.b"); !strings.Contains(r.stderr, "+ adds numbers") {
+		t.Errorf("a sum as the key: %+v", r)
+	}
+	s.mustRun(file, "produce", topic, "--csv", "--key-from", `"\(.value.a)-\(.value.b)"`)
+	if got := s.mustRun("", "consume", topic, "--until", "end", "-f", "%k"); got != "1-23" {
+		t.Errorf("the key is %q", got)
+	}
+}
+
 func TestProduceStopsAtTheRecordThatTheBrokerWouldReject(t *testing.T) {
 	s, topic := brokerShell(t)
 	future := time.Now().Add(2 * time.Hour).UnixMilli()

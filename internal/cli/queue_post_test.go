@@ -71,6 +71,20 @@ func TestWorkPostsAndAcknowledgesByStatus(t *testing.T) {
 	}
 }
 
+func TestWrongURLMakesNoDeadLetters(t *testing.T) {
+	s := newQueueShell(t, 1)
+	h := startHook(t)
+	s.do("queue create jobs")
+	s.do("queue create others")
+	s.mustRun("404\n", "produce", "jobs")
+	s.refuses("queue work jobs --post "+h.URL, "stays in the queue")
+
+	s.mustRun("200\n404\n", "produce", "others")
+	if r := s.run("", "queue", "work", "others", "--post", h.URL, "--max", "2"); !strings.Contains(r.stderr, "1 rejected") {
+		t.Errorf("after a success: %+v", r)
+	}
+}
+
 func TestWorkPostsARecordAsText(t *testing.T) {
 	s := newQueueShell(t, 1)
 	h := startHook(t)

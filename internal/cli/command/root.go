@@ -1,8 +1,10 @@
 package command
 
 import (
+	"errors"
 	"fmt"
 	"math"
+	"math/big"
 	"strings"
 	"time"
 
@@ -36,10 +38,10 @@ contains the broker and tools that work with any Kafka-compatible cluster.`,
 	// Set none of cobra's templates. text/template calls methods by name, which makes the linker keep
 	// every exported method: 5 MB of the binary.
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
-		if cmd.HasSubCommands() && cmd.Flags().NArg() > 0 { // the flag may be right for the command that was meant
+		if TakesOnlySubcommands(cmd) && cmd.Flags().NArg() > 0 { // the flag may be right for the command that was meant
 			return unknownCommand(cmd, cmd.Flags().Arg(0))
 		}
-		return simplifyFlagError(err)
+		return explainOverflow(err)
 	})
 	flags := root.PersistentFlags()
 	flags.SortFlags = false
@@ -142,20 +144,22 @@ func InitHelpAndCompletion(root *cobra.Command) {
 	})
 }
 
-// simplifyFlagError replaces Go's wording in the error for a number or a boolean, which pflag passes on.
-func simplifyFlagError(err error) error {
-	prefix, cause, found := strings.Cut(err.Error(), ": strconv.")
-	switch {
-	case !found:
+// explainOverflow corrects pflag's error for an integer that is too large, which says that it is none.
+func explainOverflow(err error) error {
+	invalid, ok := errors.AsType[*pflag.InvalidValueError](err)
+	prefix, isAboutInteger := strings.CutSuffix(err.Error(), "must be an integer")
+	if !ok || !isAboutInteger {
 		return err
-	case strings.HasSuffix(cause, "out of range"):
-		return fmt.Errorf("%s: value out of range", prefix)
-	case strings.HasPrefix(cause, "ParseBool"):
-		return fmt.Errorf("%s: must be true or false", prefix)
-	case strings.HasPrefix(cause, "ParseFloat"):
-		return fmt.Errorf("%s: must be a number", prefix)
 	}
-	return fmt.Errorf("%s: must be an integer", prefix)
+	if _, isInteger := new(big.Int).SetString(invalid.GetValue(), 10); !isInteger {
+		return err
+	}
+	return errors.New(prefix + "value out of range")
+}
+
+// TakesOnlySubcommands is false for a command such as `pipe NAME`, which also has `pipe status`.
+func TakesOnlySubcommands(cmd *cobra.Command) bool {
+	return cmd.HasSubCommands() && (!cmd.HasParent() || !strings.Contains(cmd.Use, " "))
 }
 
 // UnlimitedArgs is the max argument of ArgsBetween for a command with no upper limit.

@@ -24,7 +24,7 @@ import (
 type flags struct {
 	options                pipe.Options
 	to, toContext          string
-	filter, edit           string
+	filters, edits         []string
 	from, until            string
 	keyFormat, valueFormat string
 	metricsAddress         string
@@ -62,8 +62,8 @@ the pipe, or goes unchanged to --rejects. --from and --until are positions as fo
 	set.StringSliceVar(&f.options.Topics, "topics", nil, "topics to read")
 	set.StringVar(&f.to, "to", "", "topic to write, or an expression for it (default with --to-context: the same name)")
 	set.StringVar(&f.toContext, "to-context", "", "write to the cluster of this context")
-	set.StringVar(&f.filter, "filter", "", "pass only the records for which this expression is true")
-	set.StringVar(&f.edit, "map", "", "jq expression that returns the changed record")
+	set.StringArrayVar(&f.filters, "filter", nil, "pass only the records for which this expression is true; repeatable")
+	set.StringArrayVar(&f.edits, "map", nil, "jq expression that returns the changed record; several apply in order")
 	set.StringVar(&f.options.Rejects, "rejects", "", "topic in the source cluster for the records that fail")
 	set.StringVar(&f.from, "from", "start", "position at which a new pipe starts")
 	set.StringVar(&f.until, "until", "", "position to stop at, exclusive; by default, wait for new records")
@@ -110,7 +110,7 @@ func (f *flags) parse(c *command.CLI, clientID string) (err error) {
 	} else {
 		route = f.to
 	}
-	if o.Mapping, err = recordjson.NewMapping(f.filter, route, f.edit); err != nil {
+	if o.Mapping, err = recordjson.NewMapping(join(f.filters, "and"), route, join(f.edits, "|")); err != nil {
 		return command.AsUsageError(err)
 	}
 	if err := f.checkTopics(); err != nil {
@@ -142,6 +142,14 @@ func (f *flags) parse(c *command.CLI, clientID string) (err error) {
 	o.Destination += " in " + f.toContext
 	_, err = other.Target()
 	return err
+}
+
+// join combines expressions with an operator. The line breaks end their comments.
+func join(expressions []string, operator string) string {
+	if len(expressions) < 2 {
+		return strings.Join(expressions, "")
+	}
+	return "(" + strings.Join(expressions, "\n) "+operator+" (") + "\n)"
 }
 
 func (f *flags) checkTopics() error {

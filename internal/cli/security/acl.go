@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -58,7 +57,7 @@ can only be allowed something. The flag --group, in contrast, names a consumer g
 			if err := cl.Admin.CreateACLs(cmd.Context(), acls); err != nil {
 				return err
 			}
-			warnOfUnmatchedPrincipals(cmd.Context(), c, cl.Admin, acls)
+			warnOfIgnoredGroups(cmd.Context(), c, cl.Admin, acls)
 			return printACLs(c, acls, "created "+humanize.Plural(int64(len(acls)), "ACL"))
 		},
 	}
@@ -68,20 +67,13 @@ can only be allowed something. The flag --group, in contrast, names a consumer g
 	return cmd
 }
 
-// warnOfUnmatchedPrincipals warns if one of the ACLs has a principal that no client can have. It says
-// nothing on Apache Kafka, which hides its policy, and whose plug-ins may add types of principals.
-func warnOfUnmatchedPrincipals(ctx context.Context, c *command.CLI, cl *admin.Client, acls []access.ACL) {
-	i := slices.IndexFunc(acls, func(a access.ACL) bool { return !strings.HasPrefix(a.Principal, "User:") })
-	if i < 0 {
+// warnOfIgnoredGroups warns if one of the ACLs is for a group, although no client has groups. It says
+// nothing on Apache Kafka, which hides its policy.
+func warnOfIgnoredGroups(ctx context.Context, c *command.CLI, cl *admin.Client, acls []access.ACL) {
+	if !slices.ContainsFunc(acls, access.ACL.IsForGroup) {
 		return
 	}
-	policy, err := cl.AuthorizerPolicy(ctx)
-	switch {
-	case err != nil:
-	case !acls[i].IsForGroup():
-		fmt.Fprintf(c.Stderr, "warning: %s matches no client; a principal begins with User: or Group:\n",
-			acls[i].Principal)
-	case !policy.UsesGroups:
+	if policy, err := cl.AuthorizerPolicy(ctx); err == nil && !policy.UsesGroups {
 		fmt.Fprintln(c.Stderr, "warning:", admin.GroupsIgnored)
 	}
 }

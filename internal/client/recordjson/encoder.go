@@ -153,7 +153,7 @@ func (e *Encoder) encodeMember(ctx context.Context, r *kgo.Record, m member, cho
 	if isTombstone || m.binary != nil || encoding.Format.isAuto() {
 		b, err := exactBytes(m.name, m.json, m.binary)
 		if err == nil && m.encoding.fingerprint != "" && chosen.Format != Raw {
-			err = e.checkExact(ctx, r, m, b)
+			err = e.checkExact(ctx, r, m, b, alternativeOfProduce)
 		}
 		return b, err
 	}

@@ -75,6 +75,7 @@ func compileWithFunctions(query *gojq.Query) (*gojq.Code, error) {
 		gojq.WithFunction("_compare", 3, 3, compare),
 		gojq.WithFunction("_fromdate", 0, 0, fromDate),
 		gojq.WithFunction("_operand", 0, 0, operand),
+		gojq.WithFunction("_present", 3, 3, requirePresent),
 		gojq.WithFunction("sha256", 0, 0, hashText))
 }
 

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/itchyny/gojq"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/kit/timetext"
@@ -21,8 +22,9 @@ type Extractor struct {
 	// KeyAsJSON keeps the quotes of a key that is a string, for an encoding that needs JSON.
 	KeyAsJSON bool
 
-	key, timestamp *Expression // each may be nil
-	both           Expressions
+	key       []*Expression // its parts
+	timestamp *Expression   // may be nil
+	both      Expressions
 }
 
 // ErrNoKey means that a record lacks what the expression for its key names.
@@ -34,10 +36,10 @@ func NewExtractor(key, timestamp string) (*Extractor, error) {
 	var list []*Expression
 	var err error
 	if key != "" {
-		if e.key, err = NewExpression(key); err != nil {
+		if e.key, err = compileKey(key); err != nil {
 			return nil, fmt.Errorf("invalid expression for the key: %w", err)
 		}
-		list = append(list, e.key)
+		list = append(list, e.key...)
 	}
 	if timestamp != "" {
 		if e.timestamp, err = NewExpression(timestamp); err != nil {
@@ -47,6 +49,36 @@ func NewExtractor(key, timestamp string) (*Extractor, error) {
 	}
 	e.both = Combine(list...)
 	return e, nil
+}
+
+// compileKey also accepts a string with interpolations, which cannot grow without a limit here.
+func compileKey(text string) (parts []*Expression, err error) {
+	const partsMax = 16
+	query, err := parseExpression(text)
+	if err != nil {
+		return nil, err
+	}
+	texts := []string{text}
+	switch t := query.Term; {
+	case query.Op == gojq.OpAdd: // the cells "1" and "23" would get the key of "12" and "12"
+		return nil, errors.New(`+ adds numbers; join fields as in "\(.value.a)-\(.value.b)"`)
+	case t != nil && t.Type == gojq.TermTypeString && t.Str.Queries != nil && t.SuffixList == nil:
+		texts = nil
+		for _, part := range t.Str.Queries {
+			texts = append(texts, part.String())
+		}
+	}
+	if len(texts) > partsMax {
+		return nil, fmt.Errorf("it joins more than %d parts", partsMax)
+	}
+	for _, text := range texts {
+		part, err := NewExpression(text)
+		if err != nil {
+			return nil, err
+		}
+		parts = append(parts, part)
+	}
+	return parts, nil
 }
 
 // ReadsValue reports whether an expression parses any of the value.
@@ -74,7 +106,7 @@ func (e *Extractor) Extract(ctx context.Context, r *kgo.Record) error {
 }
 
 func (e *Extractor) extractKey(ctx context.Context, in input) ([]byte, error) {
-	result, err := e.key.find(ctx, in, isNotNull)
+	result, err := e.joinKey(ctx, in)
 	switch {
 	case err != nil:
 		return nil, err
@@ -87,6 +119,23 @@ func (e *Extractor) extractKey(ctx context.Context, in input) ([]byte, error) {
 		return quote(text), nil
 	}
 	return textOf(result)
+}
+
+// joinKey returns nil if a part is null.
+func (e *Extractor) joinKey(ctx context.Context, in input) (any, error) {
+	var joined []byte
+	for _, part := range e.key {
+		result, err := part.find(ctx, in, isNotNull)
+		if result == nil || len(e.key) == 1 {
+			return result, err
+		}
+		text, err := textOf(result)
+		if err != nil {
+			return nil, err
+		}
+		joined = append(joined, text...)
+	}
+	return string(joined), nil
 }
 
 // A number below earliestMillis, in 1973, is more likely in seconds, or a date such as 20260131.

@@ -11,7 +11,7 @@ import (
 	"github.com/moldau/moldau/streams/serde/registry"
 )
 
-// unknownFingerprint marks data that seems to have a schema ID, when no registry could be asked.
+// unknownFingerprint marks data that seems to have a schema ID, when no registry has supplied its schema.
 const unknownFingerprint = "unknown"
 
 // Identifier adds fingerprints to keys and values that keep their bytes. Those contain a schema ID,
@@ -60,19 +60,27 @@ func (i *Identifier) identify(ctx context.Context, c serde.Context, f *Field) {
 	decoded := i.decoder.detect(ctx, c, f.Bytes)
 	f.Fingerprint = decoded.Fingerprint
 	switch {
-	case mayBeInteger:
-	case f.Fingerprint != "" && len(i.known) < lookupsSizeMax:
-		i.known[key] = f.Fingerprint
-	case errors.Is(decoded.Err, ErrNoRegistry), errors.Is(decoded.Err, serde.ErrTemporary):
+	case f.Fingerprint != "":
+		if !mayBeInteger && len(i.known) < lookupsSizeMax {
+			i.known[key] = f.Fingerprint
+		}
+	case errors.Is(decoded.Err, serde.ErrTemporary), decoded.Err != nil && !mayBeInteger:
 		f.Fingerprint = unknownFingerprint
 	}
 }
+
+const (
+	alternativeOfProduce = "consume with --decode and produce with --%[1]s-schema; " +
+		"--%[1]s-format raw keeps the bytes regardless"
+	alternativeOfPipe = "register a schema for the %[1]s of the destination, or write JSON with --plain"
+)
 
 type identifiedSchema struct{ name, id, fingerprint string }
 
 // checkExact fails if the schema ID of b, the bytes of m, does not have the meaning that it had where
 // the record was read. An ID that is still free fails too, because a later schema will get it.
-func (e *Encoder) checkExact(ctx context.Context, r *kgo.Record, m member, b []byte) error {
+// alternative ends the remedy, with %[1]s for the name of m.
+func (e *Encoder) checkExact(ctx context.Context, r *kgo.Record, m member, b []byte, alternative string) error {
 	c := serde.Context{Topic: e.Topic, Key: m.name == "key", Headers: new(serdeHeaders(r))}
 	id, ok := registry.SchemaIDOf(c, b)
 	schema := identifiedSchema{name: m.name, id: id, fingerprint: m.encoding.fingerprint}
@@ -80,14 +88,14 @@ func (e *Encoder) checkExact(ctx context.Context, r *kgo.Record, m member, b []b
 		return nil
 	}
 	t, err := e.Schemas.ToJSON(ctx, c, b) // t has the fingerprint even if the data does not fit
-	const remedy = "copy the schemas with their IDs first (moldau schema import), " +
-		"or consume with --decode and produce with --%[1]s-schema; --%[1]s-format raw keeps the bytes regardless"
+	remedy := "copy the schemas with their IDs first (moldau schema import), or " + alternative
 	switch {
 	case t.Fingerprint == schema.fingerprint, errors.Is(err, ErrNoRegistry):
 	case schema.fingerprint == unknownFingerprint && t.Fingerprint == "":
 	case schema.fingerprint == unknownFingerprint:
-		return fmt.Errorf("the %[1]s has the schema ID %[2]s, and was read without a registry, so schema %[2]s of "+
-			"this one may be another; consume with --registry, or keep the bytes regardless with --%[1]s-format raw",
+		return fmt.Errorf("the %[1]s has the schema ID %[2]s, and was read without its schema, so schema %[2]s of "+
+			"this registry may be another; consume with --registry, "+
+			"or keep the bytes regardless with --%[1]s-format raw",
 			m.name, id)
 	case t.Fingerprint != "":
 		return fmt.Errorf("the %[1]s has the schema ID %[2]s, which means another schema in this registry; "+remedy,

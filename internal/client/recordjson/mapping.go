@@ -24,11 +24,14 @@ type Mapping struct {
 	filter *Expression // may be nil
 	edit   *gojq.Code  // may be nil
 	masks  []mask      // do the same as edit; may be nil
+	probes []fieldProbe
 
 	needs, writes                                  *need
 	selection                                      jsonvalue.Selection
 	wanted                                         []wantedMember
 	filterReadsValue, editReadsValue, readsFormats bool
+	misplacesTombstones                            bool
+	requiresObject                                 bool // the edit changes fields of the value, and never looks at what else it may be
 }
 
 // Mapped is a result of a Mapping.
@@ -51,27 +54,19 @@ func (m *Mapping) MayRoute() bool { return m.writes.has("topic") }
 // Apply appends the results for r, which may be skimmed. It fails if it needs a key or value that has a schema
 // and is not decoded.
 func (m *Mapping) Apply(ctx context.Context, results []Mapped, r *Record) ([]Mapped, error) {
-	if r.Key.Err != nil && m.needs.has("key") {
-		return nil, fmt.Errorf("cannot decode the key: %w", r.Key.Err)
-	}
-	if r.Value.Err != nil && m.needs.has("value") {
-		return nil, fmt.Errorf("cannot decode the value: %w", r.Value.Err)
-	}
-	if err := r.RegistryError(); err != nil && m.readsFormats {
-		return nil, err
-	}
-	in, err := newInput(r, m.wanted)
-	if err != nil {
-		return nil, err
+	in, passes, err := m.admit(ctx, r)
+	if !passes {
+		return results, err
 	}
 	isTombstone := r.Source.Value == nil
-	if m.filter != nil && (!isTombstone || !m.filterReadsValue) {
-		if passes, err := m.filter.find(ctx, in, isTrue); passes == nil {
-			return results, err
-		}
-	}
-	if m.edit == nil || (isTombstone && m.writesOnlyValue()) {
+	_, isObject := in.members["value"].(map[string]any)
+	switch {
+	case m.edit == nil, isTombstone && m.writesOnlyValue():
 		return append(results, unchanged(r)), nil
+	case isTombstone && m.misplacesTombstones:
+		return nil, fmt.Errorf("%w: the mapping needs a value to choose its topic or key", ErrTombstone)
+	case !isTombstone && m.requiresObject && !isObject: // a question mark would let it pass unmasked
+		return nil, errNotAnObject
 	}
 	before := len(results)
 	results, err = m.run(ctx, results, r, in)
@@ -82,6 +77,29 @@ func (m *Mapping) Apply(ctx context.Context, results []Mapped, r *Record) ([]Map
 		err = fmt.Errorf("%w: %w", ErrTombstone, err)
 	}
 	return results, err
+}
+
+var errNotAnObject = errors.New("the mapping has failed: it changes fields, but the value is not a JSON object")
+
+// admit parses what the expressions need, and applies the filter.
+func (m *Mapping) admit(ctx context.Context, r *Record) (in input, passes bool, err error) {
+	if r.Key.Err != nil && m.needs.has("key") {
+		return in, false, fmt.Errorf("cannot decode the key: %w", r.Key.Err)
+	}
+	if r.Value.Err != nil && m.needs.has("value") {
+		return in, false, fmt.Errorf("cannot decode the value: %w", r.Value.Err)
+	}
+	if err := r.RegistryError(); err != nil && m.readsFormats {
+		return in, false, err
+	}
+	if in, err = newInput(r, m.wanted); err != nil {
+		return in, false, err
+	}
+	if m.filter == nil || (r.Source.Value == nil && m.filterReadsValue) {
+		return in, true, nil
+	}
+	result, err := m.filter.find(ctx, in, isTrue)
+	return in, result != nil, err
 }
 
 func (m *Mapping) writesOnlyValue() bool {

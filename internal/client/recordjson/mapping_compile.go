@@ -75,6 +75,11 @@ func (m *Mapping) compileEdit(query *gojq.Query) error {
 		}
 	}
 	m.masks = compileMasks(query)
+	m.probes = compileProbes(query)
+	m.misplacesTombstones = misplacesTombstones(query)
+	value := m.needs.members["value"]
+	m.requiresObject = m.writes.has("value") && !m.needs.isWhole && value != nil && !value.isWhole
+	visitSteps(query, refuseAccidentalNull)
 	visitQueries(reflect.ValueOf(query), alignWithFilters)
 	code, err := compileWithFunctions(query)
 	m.edit = code

@@ -116,7 +116,8 @@ func (e *MappedEncoder) checkForeign(ctx context.Context, r *kgo.Record, name st
 	if f.Fingerprint == "" {
 		return nil
 	}
-	return e.checkExact(ctx, r, member{name: name, encoding: Encoding{fingerprint: f.Fingerprint}}, f.Bytes)
+	m := member{name: name, encoding: Encoding{fingerprint: f.Fingerprint}}
+	return e.checkExact(ctx, r, m, f.Bytes, alternativeOfPipe)
 }
 
 // keepsFor reports whether data of this format stays in it after a change to text. A number may have become

@@ -1,6 +1,7 @@
 package recordjson
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"reflect"
@@ -58,6 +59,12 @@ func TestMappings(t *testing.T) {
 		{edit: `del(.value.email)`, value: `{"email":"a@b"`, want: "error: the mapping has failed"},
 		{edit: `del(.value.email)`, value: `[{"email":"a@b"}]`, want: "error: the mapping has failed"},
 		{edit: `del(.value.email)`, value: "\x00\x00\x00\x00\x01a@b", want: "error: the mapping has failed"},
+		{edit: `del(.value.email?)`, value: "\ufeff" + `{"email":"a@b"}`, want: "error: the mapping has failed"},
+		{edit: `.value = .value.typo`, want: "error: the mapping has failed: .value.typo gives null for .value"},
+		{edit: `.value |= .typo`, want: "error: the mapping has failed: .typo gives null for .value"},
+		{edit: `.key = .value.typo`, want: "error: the mapping has failed: .value.typo gives null for .key"},
+		{edit: `.key = (.value.typo // null)`, want: value + ` in "" 5`},
+		{edit: `.value |= with_entries(.value = .typo)`, value: `{"a":1}`, want: `{"a":null}` + same},
 		{edit: `del(.email)`, want: "error: invalid mapping: a record has no .email"},
 		{edit: `.value | del(.email)`, want: "error: the mapping must return a record"},
 		{edit: `{value: .value}`, want: "error: the mapping must return a record"},
@@ -68,6 +75,10 @@ func TestMappings(t *testing.T) {
 		{filter: `.key == "other"`, value: "null"},
 		{edit: `.key = "k" | .value.email = "***"`, value: "null", want: `null in "k" 5`},
 		{edit: `.key = .value.id`, value: "null", want: "error: the record is a tombstone"},
+		{route: `if .value.z > 1 then "a" else "b" end`, value: "null", want: "error: the record is a tombstone"},
+		{edit: `if .value.z > 1 then .topic = "a" end`, value: "null", want: "error: the record is a tombstone"},
+		{route: `if .value == null then "a", "b" else .value.to end`, value: "null", want: `null a "\xff\x00"`},
+		{route: `.headers.b`, edit: `.topic = "a" | del(.value.email)`, value: "null", want: `null a "\xff\x00"`},
 		{edit: `select(.value.z > 1) | .key = "k"`, value: "null", want: "error: the record is a tombstone"},
 	} {
 		source := &kgo.Record{Topic: "in", Key: []byte{0xff, 0}, Timestamp: time.UnixMilli(5), Headers: headers}
@@ -97,6 +108,27 @@ func TestMappings(t *testing.T) {
 		}
 		if !strings.HasPrefix(got, c.want) || (c.want == "" && got != "") {
 			t.Errorf("%+v:\ngot  %s\nwant %s", c, got, c.want)
+		}
+	}
+}
+
+func TestMaskCheckFindsFieldsThatNoRecordHas(t *testing.T) {
+	for edit, want := range map[string]string{
+		`del(.value.email, .value.who.phone, .value.items[].sku)`: "",
+		`del(.value.email, .value.who.emial)`:                     ".value.who.emial",
+		`del(.value.items[].code)`:                                ".value.items[].code",
+		`.value.emial |= sha256`:                                  ".value.emial",
+		`.value |= del(.emial)`:                                   ".value.emial",
+		`if .value.id > 1 then del(.value.emial) end`:             ".value.emial",
+		`del(.value.rare?) | .value.added = 1`:                    "",
+		`.value = .value.who | del(.value.phone)`:                 "",
+	} {
+		check := must(NewMapping("", "", edit)).NewMaskCheck()
+		for _, value := range []string{`{"id":1,"items":[]}`, "text", `{"email":"a","who":{"phone":null},"items":[{"sku":1}]}`} {
+			check.Add(t.Context(), new(new(Decoder).Skim(t.Context(), &kgo.Record{Value: []byte(value)})))
+		}
+		if got, _ := check.Missing(); got != want {
+			t.Errorf("%s: got %q, want %q", edit, got, want)
 		}
 	}
 }
@@ -136,6 +168,9 @@ func TestEditsOfSkimmedRecordsEqualThoseOfAFullDecode(t *testing.T) {
 			full := fullInput(t, in.Complete())
 			want, wantErr := editedValues(m.edit.Run(full.members))
 			results, err := m.Apply(t.Context(), nil, &in)
+			if _, isObject := full.members["value"].(map[string]any); errors.Is(err, errNotAnObject) && !isObject {
+				continue
+			}
 			if strings.Contains(fmt.Sprint(err), jsonvalue.ErrRepeatedName.Error()) {
 				continue
 			}

@@ -35,6 +35,8 @@ func (p *Pipe) committedOffsets(ctx context.Context, cl *admin.Client) (admin.Of
 type starts struct {
 	all         admin.Offsets
 	uncommitted admin.Offsets
+	ends        admin.Offsets // of the partitions
+	isNew       bool          // the pipe has no offsets
 }
 
 // resolveRange returns where the pipe continues, and sets p.stops.
@@ -51,7 +53,7 @@ func (p *Pipe) resolveRange(ctx context.Context, cl *admin.Client) (starts, erro
 		return starts{}, err
 	}
 	if p.options.Until != nil && p.stops == nil {
-		if p.stops, err = resolveWithin(ctx, cl, *p.options.Until, partitions, bounds); err != nil {
+		if p.stops, err = p.resolveStops(ctx, cl, partitions, bounds); err != nil {
 			return starts{}, err
 		}
 	}
@@ -63,7 +65,7 @@ func (p *Pipe) resolveRange(ctx context.Context, cl *admin.Client) (starts, erro
 	if err != nil {
 		return starts{}, err
 	}
-	s := starts{all: admin.Offsets{}, uncommitted: admin.Offsets{}}
+	s := starts{all: admin.Offsets{}, uncommitted: admin.Offsets{}, ends: bounds.End, isNew: len(committed) == 0}
 	for topic, numbers := range partitions {
 		if len(committed[topic]) > 0 { // any other partition was added since, and must be read whole
 			from[topic] = bounds.Start[topic]
@@ -77,10 +79,23 @@ func (p *Pipe) resolveRange(ctx context.Context, cl *admin.Client) (starts, erro
 			s.all.Set(topic, partition, offset)
 		}
 	}
-	if len(committed) > 0 && p.options.From != (admin.Position{}) {
+	if len(committed) > 0 && !p.isRetry {
 		p.runner.Log.Info("continuing at the committed offsets; --from applies only to new topics", "group", p.group())
 	}
 	return s, nil
+}
+
+func (p *Pipe) resolveStops(
+	ctx context.Context, cl *admin.Client, partitions map[string][]int32, b admin.OffsetBounds,
+) (admin.Offsets, error) {
+	stops, err := resolveWithin(ctx, cl, *p.options.Until, partitions, b)
+	if err != nil {
+		return nil, err
+	}
+	if err := p.checkEndOfRange(ctx, cl, stops, b.End); err != nil {
+		return nil, err
+	}
+	return stops, nil
 }
 
 // resolveWithin moves an offset that the user has named into each partition.

@@ -88,8 +88,18 @@ func (p *Pipe) work(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if starts.isNew {
+		if err := p.checkMasks(ctx, clusters.source, t, starts); err != nil {
+			return err
+		}
+	}
 	if err := p.commitStarts(ctx, clusters.source, starts); err != nil {
 		return err
+	}
+	if p.stops != nil { // a member cannot leave its group while it joins
+		if isDone, err := p.hasReachedStops(ctx, clusters.source); isDone || err != nil {
+			return err
+		}
 	}
 	s, err := p.openSession(ctx, clusters, t)
 	if err != nil {

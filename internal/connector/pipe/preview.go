@@ -3,19 +3,14 @@ package pipe
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/client/recordjson"
 )
 
-const (
-	previewResults = 10
-	previewReadMax = 100_000
-)
+const previewResults = 10
 
 // Preview is what a pipe would do with its next records.
 type Preview struct {
@@ -35,70 +30,39 @@ func (p *Pipe) Preview(ctx context.Context) (*Preview, error) {
 	if err != nil {
 		return nil, err
 	}
-	if p.options.Until == nil {
-		p.options.Until = &admin.Position{Kind: admin.PositionEnd}
-	}
 	starts, err := p.resolveRange(ctx, c.source)
 	if err != nil {
 		return nil, err
 	}
-	next := starts.all
-	client, err := kgo.NewClient(slices.Concat(c.source.Kafka.Opts(), fetchOptions())...)
-	if err != nil {
+	if err := p.checkMasks(ctx, c.source, t, starts); err != nil {
 		return nil, err
 	}
-	defer client.Close()
-	client.AddConsumePartitions(next.ToConsumeOffsets())
-	preview := &previewer{pipe: p, transformer: t, next: next, decoder: recordjson.Decoder{Schemas: t.outputs.schemas}}
-	for !preview.isComplete() {
-		fetches, err := p.poll(ctx, client)
-		if err != nil {
-			return nil, err
-		}
-		read := preview.Read
-		if err := preview.add(ctx, fetches); err != nil {
-			return nil, err
-		}
-		if preview.Read == read {
-			if isDone, err := isExhausted(ctx, c.source, next, p.stops); isDone || err != nil {
-				return &preview.Preview, err
-			}
-		}
+	ends := p.stops
+	if ends == nil {
+		ends = starts.ends
 	}
-	return &preview.Preview, nil
+	preview := &previewer{transformer: t, decoder: recordjson.Decoder{Schemas: t.outputs.schemas}}
+	err = p.sample(ctx, c.source, starts.all, ends, func(r *kgo.Record) bool { return preview.add(ctx, r) })
+	return &preview.Preview, errors.Join(err, preview.err)
 }
 
 type previewer struct {
 	Preview
-	pipe        *Pipe
 	transformer *transformer
-	next        admin.Offsets
 	decoder     recordjson.Decoder // of the results
+	err         error              // not the fault of a record
 }
 
-func (p *previewer) isComplete() bool {
-	return len(p.Results) >= previewResults || len(p.Failures) >= previewResults || p.Read >= previewReadMax
-}
-
-func (p *previewer) add(ctx context.Context, fetches kgo.Fetches) error {
-	for r := range fetches.RecordsAll() {
-		if p.isComplete() || r.Offset >= p.pipe.stops[r.Topic][r.Partition] {
-			continue
-		}
-		p.next.Set(r.Topic, r.Partition, r.Offset+1)
-		if r.Attrs.IsControl() {
-			continue
-		}
-		p.Read++
-		outputs, err := p.transformer.transform(ctx, nil, r, time.Now())
-		if _, isRecords := errors.AsType[recordError](err); isRecords {
-			p.Failures = append(p.Failures, atRecord(r, err))
-		} else if err != nil {
-			return err
-		}
-		for i := range outputs[:min(len(outputs), previewResults-len(p.Results))] {
-			p.Results = append(p.Results, p.decoder.Decode(ctx, &outputs[i]).AppendUnwritten(nil))
-		}
+func (p *previewer) add(ctx context.Context, r *kgo.Record) (wantsMore bool) {
+	p.Read++
+	outputs, err := p.transformer.transform(ctx, nil, r, time.Now())
+	if _, isRecords := errors.AsType[recordError](err); isRecords {
+		p.Failures = append(p.Failures, atRecord(r, err))
+	} else {
+		p.err = err
 	}
-	return ctx.Err()
+	for i := range outputs[:min(len(outputs), previewResults-len(p.Results))] {
+		p.Results = append(p.Results, p.decoder.Decode(ctx, &outputs[i]).AppendUnwritten(nil))
+	}
+	return p.err == nil && len(p.Results) < previewResults && len(p.Failures) < previewResults
 }

@@ -91,7 +91,12 @@ func parseWebhook(q *query) (hook webhook, err error) {
 // signature is none.
 func mayBeCredential(header string) bool {
 	name := strings.NewReplacer("-", "", "_", "").Replace(strings.ToLower(header))
-	words := []string{"auth", "cookie", "token", "secret", "passw", "apikey", "credential", "jwt"}
+	words := []string{"auth", "cookie", "token", "secret", "passw", "credential", "jwt"}
+	// These name a record, and any other key may be a secret.
+	isKnownKey := slices.Contains([]string{"idempotencykey", "eventkey", "partitionkey"}, strings.TrimPrefix(name, "x"))
+	if !isKnownKey {
+		words = append(words, "key")
+	}
 	return slices.ContainsFunc(words, func(word string) bool { return strings.Contains(name, word) })
 }
 

@@ -131,16 +131,18 @@ func (r *runner) judge(ctx context.Context, d *delivery, response *http.Response
 	_ = response.Body.Close()
 	status := response.StatusCode
 	if status/100 == 2 {
+		r.hasPosted.Store(true)
 		return kgo.AckAccept, nil
 	}
 	outcome := fmt.Sprintf("HTTP %d", status)
 	if len(body) > 0 {
 		outcome += fmt.Sprintf(" %.200q", bytes.TrimSpace(body))
 	}
+	mayBeWrongURL := (status == http.StatusForbidden || status == http.StatusNotFound) && !r.hasPosted.Load()
 	switch {
 	// These would make a dead letter of every record.
 	case status/100 == 3, status == http.StatusUnauthorized, status == http.StatusProxyAuthRequired,
-		status == http.StatusMethodNotAllowed:
+		status == http.StatusMethodNotAllowed, mayBeWrongURL:
 		return noAck, fmt.Errorf("the URL or its credentials are wrong (%s), so %s stays in the queue; "+
 			"redirects are not followed", outcome, describe(d))
 	case status/100 == 5, status == http.StatusRequestTimeout, status == http.StatusTooEarly,

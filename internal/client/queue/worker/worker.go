@@ -141,6 +141,7 @@ type worker struct {
 	markJoined  context.CancelFunc // ends joining
 
 	http          *http.Client
+	hasPosted     atomic.Bool // the endpoint has accepted a record
 	isLimitDenied atomic.Bool // the user may not read the limit of attempts
 
 	mu struct {

@@ -74,6 +74,8 @@ func TestUnusualFiles(t *testing.T) {
 		{text: "a|b\n1|2\n", want: "1: cannot tell what separates"},
 		{text: "a,b;c\n1,2;3\n", want: "1: two characters could separate"},
 		{text: "name\nSmith, Ann\nLee, Bo\n", want: "1: this line has fewer cells"},
+		{text: "Report, March 2026\n\nid,name\n1,Ann\n", want: "1: an empty line sets this one off"},
+		{text: "id,name\n\n1,Ann\n2,Bo\n", want: `{"id":"1","name":"Ann"}`},
 		{text: "1,Ann\n2,Bo\n", want: `1: the header has "1", which looks like data`},
 		{text: "a,b,a\n1,2,3\n", want: `1: the header has the column "a" twice`},
 		{text: "a,b\r1,2\r", want: "1: the lines end with a carriage return alone"},

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"slices"
+	"strings"
 )
 
 // layout is how a file separates its cells, and where its table begins.
@@ -19,6 +20,8 @@ type layout struct {
 var (
 	errTwoDelimiters = errors.New("two characters could separate the columns; name the right one with --delimiter")
 	errMayBeTitle    = errors.New("this line has fewer cells than the next, so it may be a title; " +
+		"name the line of the header with --header-line")
+	errMayBeWideTitle = errors.New("an empty line sets this one off from a row of words, so it may be a title; " +
 		"name the line of the header with --header-line")
 )
 
@@ -91,6 +94,7 @@ type sampleRow struct {
 	line, cells, filled int
 	// lacksOnlyFirst holds for the header of pandas, whose index has no name.
 	lacksOnlyFirst bool
+	hasDigits      bool
 }
 
 func newSample(text []byte, delimiter rune, firstLine int) sample {
@@ -105,7 +109,13 @@ func newSample(text []byte, delimiter rune, firstLine int) sample {
 		}
 		line, _ := rows.FieldPos(0)
 		if filled := countFilled(cells); filled > 0 && line >= firstLine {
-			s.rows = append(s.rows, sampleRow{line, len(cells), filled, cells[0] == "" && filled == len(cells)-1})
+			s.rows = append(s.rows, sampleRow{
+				line:           line,
+				cells:          len(cells),
+				filled:         filled,
+				lacksOnlyFirst: cells[0] == "" && filled == len(cells)-1,
+				hasDigits:      slices.ContainsFunc(cells, hasDigits),
+			})
 			counts[len(cells)]++
 			if counts[len(cells)] >= counts[s.width] { // a later row is less likely to be a title
 				s.width = len(cells)
@@ -117,6 +127,8 @@ func newSample(text []byte, delimiter rune, firstLine int) sample {
 	}
 	return s
 }
+
+func hasDigits(cell string) bool { return strings.ContainsAny(cell, "0123456789") }
 
 func countFilled(cells []string) (filled int) {
 	for _, cell := range cells {
@@ -140,6 +152,9 @@ func (s sample) findHeader(firstLine int) (layout, error) {
 	}
 	width := min(s.width, filledMax)
 	header := slices.IndexFunc(s.rows, func(row sampleRow) bool { return row.filled > width/2 || row.lacksOnlyFirst })
+	if header == 0 && s.mayHaveWideTitle() {
+		return layout{}, &Error{Line: s.rows[0].line, Err: errMayBeWideTitle}
+	}
 	if header <= 0 {
 		return layout{delimiter: s.delimiter, headerLine: firstLine}, nil
 	}
@@ -149,4 +164,14 @@ func (s sample) findHeader(firstLine int) (layout, error) {
 		return layout{}, &Error{Line: above.line, Err: errMayBeTitle}
 	}
 	return layout{delimiter: s.delimiter, headerLine: row.line, titleLines: row.line - 1}, nil
+}
+
+// mayHaveWideTitle notices a title with as many commas as the header, such as "Report, March 2026".
+func (s sample) mayHaveWideTitle() bool {
+	if len(s.rows) < 3 {
+		return false
+	}
+	title, header, first := s.rows[0], s.rows[1], s.rows[2]
+	isSetOff := header.line > title.line+1 && first.line == header.line+1
+	return isSetOff && !header.hasDigits && first.hasDigits
 }
