@@ -22,6 +22,17 @@ groups:
                 + kafka_consumergroup_deleted_unread{job=~"moldau.*"}
               ),
             0)
+      # The end of a partition when it was first seen assigned and without a commit. The rule keeps its own value.
+      - record: moldau_group_uncommitted_since_offset
+        expr: |
+            moldau_group_uncommitted_since_offset{job=~"moldau.*"}
+            and on (job, consumergroup, topic, partition) moldau_group_uncommitted_partition
+          or
+              max by (job, topic, partition) (moldau_partition_records_end_offset{job=~"moldau.*"})
+            * on (job, topic, partition) group_right ()
+              max by (job, consumergroup, topic, partition) (moldau_group_uncommitted_partition{job=~"moldau.*"})
+          or
+            0 * max by (job, consumergroup, topic, partition) (moldau_group_uncommitted_partition{job=~"moldau.*"})
       # From a queue's oldest unfinished record to the end. It is known also while no consumer runs.
       - record: moldau_queue_offset_lag
         expr: |
@@ -253,7 +264,11 @@ groups:
           sum by (job, consumergroup, topic) (
             kafka_consumergroup_lag{job=~"moldau.*", consumergroup!~".*[.]moldau-redrive"} > 100
             and
-            sum by (job, consumergroup, topic, partition) (changes(kafka_consumergroup_current_offset{job=~"moldau.*"}[10m])) == 0)
+            sum by (job, consumergroup, topic, partition) (changes(kafka_consumergroup_current_offset{job=~"moldau.*"}[10m])) == 0
+            or
+                max by (job, topic, partition) (moldau_partition_records_end_offset{job=~"moldau.*"})
+              - on (job, topic, partition) group_right ()
+                moldau_group_uncommitted_since_offset{job=~"moldau.*"} > 100)
         for: 15m
         labels: {severity: warning}
         annotations:

@@ -104,8 +104,8 @@ func TestConsoleRefusesWhatCommandsRefuse(t *testing.T) {
 		{addACL + "user:bob --topic t", "acl/create", acl("user:bob", "*", "t"), "case-sensitive"},
 		{addACL + "bob --topic t --host db.example", "acl/create", acl("bob", "db.example", "t"), "not an IP address"},
 		{addACL + "bob --topic t*", "acl/create", acl("bob", "*", "t*"), "only a literal *"},
-		{"quota set --user User:bob request_percentage=5", "quota/set", `{"entity":{"user":"User:bob"},"quotas":{"request_percentage":5}}`, "is a principal"},
-		{"quota set --client-id * request_percentage=5", "quota/set", `{"entity":{"client-id":"*"},"quotas":{"request_percentage":5}}`, "not a wildcard"},
+		{"quota set --user User:bob request_percentage=5", "quota/set", `{"entity":{"user":"User:bob"},"key":"request_percentage","value":"5"}`, "is a principal"},
+		{"quota set --client-id * request_percentage=5", "quota/set", `{"entity":{"client-id":"*"},"key":"request_percentage","value":"5"}`, "not a wildcard"},
 		{"quota delete --user bob", "quota/delete", `{"entity":{"user":"bob"}}`, "has no quotas"},
 	} {
 		command := f.run("", strings.Fields(c.command)...)

@@ -1,8 +1,12 @@
 package cli
 
 import (
+	"encoding/json"
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/moldau/moldau/internal/client/admin"
 )
 
 func TestSeekKeepsTheRedrivenJobsOfAnUnchangedPartition(t *testing.T) {
@@ -30,4 +34,36 @@ func TestResetIsRefusedIfTheOffsetsHaveChangedSinceThePreview(t *testing.T) {
 	if r := f.post("group/reset", reset); !strings.Contains(r.Message, "have changed since the preview") {
 		t.Errorf("a second reset: %+v", r)
 	}
+}
+
+func TestChangeOfABrokerConfigSaysWhereItDoesNotApply(t *testing.T) {
+	f := newFrontEnds(t)
+	f.matchSteps([]step{
+		{"config set broker 2 log.retention.ms=200h", exitOK, "1 configuration set"},
+		{"config set cluster log.retention.ms=300h", exitOK, "broker 2 keeps its own value"},
+		{"config set broker 3 --delete-config log.retention.ms --yes", exitOK, "broker 3 had no value of its own"},
+	})
+}
+
+func TestTopicCountEstimatesEachStep(t *testing.T) {
+	s, topic := brokerShell(t)
+	s.mustRun("", "topic", "create", topic, "-p", "2")
+	s.expect("topic count "+topic, exitOK, "no records")
+	for _, at := range []string{"01T10:05", "01T10:59", "01T12:00"} {
+		s.mustRun(`{"value":1,"timestamp":"2026-01-`+at+`:00Z"}`, "produce", topic, "--json")
+	}
+	got := s.mustRun("", "topic", "count", topic, "--per", "1h", "--until", "@2026-01-01T13:00:00Z", "-o", "json")
+	var counts admin.Counts
+	if err := json.Unmarshal([]byte(got), &counts); err != nil {
+		t.Fatal(err)
+	}
+	var records []int64
+	for _, step := range counts.Steps {
+		records = append(records, step.Records)
+	}
+	if !slices.Equal(records, []int64{2, 0, 1}) {
+		t.Errorf("got %s", got)
+	}
+	s.expect("topic count "+topic+" --per 1s", exitFailed, "the limit is 2000")
+	s.expect("topic count "+topic+" --from 5", exitUsage, "must be a time")
 }

@@ -185,7 +185,7 @@ func TestRedriveOfGoneOriginals(t *testing.T) {
 	s.awaitCounts("jobs", "dead=2")
 	s.do("topic trim-prefix jobs --before 1")
 	s.refuses("queue redrive jobs", "offset 0 of jobs-0 has been removed")
-	s.redrives("jobs --dry-run", queue.RedriveResult{Redriven: 1, Refused: 1, DryRun: true})
+	s.redrives("jobs --dry-run", queue.RedriveResult{Refused: 1, Blocked: 1, DryRun: true})
 	s.redrives("jobs --republish", queue.RedriveResult{Redriven: 1, Republished: 1})
 	got := s.settle("jobs", "jobs", 2, kgo.AckReject)
 	if values(got) != "b a" || string(got[1].Key) != "k" || !reflect.DeepEqual(got[1].Headers, original.Headers) {

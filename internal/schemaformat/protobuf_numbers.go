@@ -48,8 +48,16 @@ func (c protoChecker) hasNumber(m *messageProto, number int32) bool {
 
 // retires reports whether next has a deprecated field with the number old, and previous lacks the number now.
 func (c protoChecker) retires(next, previous *messageProto, old, now int32) bool {
-	isRetired := func(f *fieldProto) bool { return f.GetNumber() == old && f.GetOptions().GetDeprecated() }
+	isRetired := func(f *fieldProto) bool { return f.GetNumber() == old && isDeprecated(f) }
 	return !c.hasNumber(previous, now) && slices.ContainsFunc(next.GetField(), isRetired)
+}
+
+// isDeprecated reads the option as the text of a schema has it, and as its binary form does.
+func isDeprecated(f *fieldProto) bool {
+	isOption := func(o *descriptorpb.UninterpretedOption) bool {
+		return len(o.GetName()) == 1 && o.GetName()[0].GetNamePart() == "deprecated" && o.GetIdentifierValue() == "true"
+	}
+	return f.GetOptions().GetDeprecated() || slices.ContainsFunc(f.GetOptions().GetUninterpretedOption(), isOption)
 }
 
 func reserves(m *messageProto, number int32) bool {

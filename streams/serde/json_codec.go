@@ -110,7 +110,7 @@ func (c *jsonCodec) unmarshal(b []byte, p any) error {
 
 // needsStandardDecoder reports whether t has a part that go-json 0.12 decodes differently:
 //   - A float32 is rounded twice, so that 7.038531e-26 does not survive a round trip.
-//   - A field with the option "string" accepts text that Go 1.26 refuses, such as "NaN".
+//   - A field with the option "string" accepts other texts.
 //
 // seen ends the recursion of a recursive type.
 func needsStandardDecoder(t reflect.Type, seen map[reflect.Type]bool) bool {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"math"
 	"math/big"
 	"net/netip"
 	"reflect"
@@ -97,6 +98,9 @@ func compareDecoding[T any](t *testing.T, text []byte) {
 	}
 	if err != nil {
 		return
+	}
+	if quoted, ok := any(got).(quotedFields); ok && math.IsNaN(quoted.F) && math.IsNaN(any(want).(quotedFields).F) {
+		return // NaN equals nothing, and has no encoding
 	}
 	if !reflect.DeepEqual(got, want) {
 		t.Fatalf("%q: got %#v, want %#v", text, got, want)

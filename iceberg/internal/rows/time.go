@@ -9,6 +9,7 @@ import (
 
 	"github.com/apache/iceberg-go"
 
+	"github.com/moldau/moldau/internal/connector"
 	"github.com/moldau/moldau/internal/schemaformat"
 )
 

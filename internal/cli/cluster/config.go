@@ -132,8 +132,12 @@ is its ID; omit it to change all brokers.`,
 			if err := c.AskAboutRisks(cmd.Context(), yes, "change the configuration", find); err != nil {
 				return err
 			}
+			notes := cl.Admin.FindIneffective(cmd.Context(), kind, name, changes)
 			if err := cl.Admin.AlterConfigs(cmd.Context(), kind, []string{name}, changes); err != nil {
 				return err
+			}
+			for _, note := range notes {
+				fmt.Fprintln(c.Stderr, "warning:", note)
 			}
 			return c.Print(map[string]any{"type": args[0], "name": name, "changed": len(changes)}, func(w io.Writer) {
 				report := func(count int, verb string) {

@@ -69,7 +69,9 @@ Warnings, such as those about certificates, racks or refused records, do not cha
 const healthExamplesMax = 3
 
 func writeHealth(w io.Writer, h admin.Health) {
-	if h.Healthy {
+	if h.Healthy && h.MayLackTopics {
+		fmt.Fprintln(w, "healthy: all brokers and voters respond; only the topics that you may describe were checked")
+	} else if h.Healthy {
 		fmt.Fprintln(w, "healthy: all brokers and voters respond, and all replicas are in sync")
 	}
 	for _, problem := range h.Nodes { // one sentence for each problem of a broker or the quorum

@@ -74,6 +74,9 @@ func writeGroupList(w io.Writer, groups []admin.MeasuredGroup) {
 	for _, g := range groups {
 		// Records that were deleted before the group read them are no lag, but are noted beside it.
 		lag := command.FormatOptional(g.LagRecords) + formatDeletedUnread(g.DeletedUnread)
+		if g.IsLowerBound {
+			lag = "at least " + lag
+		}
 		rows = append(rows, []string{
 			g.Name, g.State, command.OrDash(g.Type), command.OrDash(g.ProtocolType), strconv.Itoa(int(g.Coordinator)),
 			lag,

@@ -15,6 +15,7 @@ import (
 	"github.com/moldau/moldau/internal/cli/command"
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/client/ownership"
+	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
@@ -103,6 +104,9 @@ func seek(ctx context.Context, c *command.CLI, group string, o seekOptions) erro
 	if err != nil {
 		return err
 	}
+	if o.dryRun {
+		queue.CountRedriven(ctx, cl.Admin, group, list)
+	}
 	if warning := ownership.WarnOfSeek(ctx, cl.Admin, group); warning != "" {
 		fmt.Fprintln(c.Stderr, "warning:", warning)
 	}
@@ -125,7 +129,7 @@ func seek(ctx context.Context, c *command.CLI, group string, o seekOptions) erro
 		command.WriteTable(w, []string{"TOPIC", "PARTITION", "BEFORE", "AFTER"}, rows)
 		if n := countUnfinished(list); n > 0 {
 			fmt.Fprintf(w, "\nthese partitions had %s; those before the new offsets are dropped, "+
-				"and all later records are delivered anew\n", humanize.Plural(n, "unfinished record"))
+				"as are all redriven ones, and all later records are delivered anew\n", humanize.Plural(n, "unfinished record"))
 		}
 		if o.dryRun {
 			fmt.Fprintln(w, "\ndry run: no offsets were committed")

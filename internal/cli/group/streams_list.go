@@ -41,6 +41,9 @@ like any other consumer group and appears only in 'moldau group list'.`,
 					if a.Failed {
 						a.State += " (failed)"
 					}
+					if a.TimedOut {
+						a.State += " (timed out)"
+					}
 					if a.Stuck {
 						a.State += " (stuck)"
 					}

@@ -101,6 +101,7 @@ func writeRedrive(w io.Writer, name string, r queue.RedriveResult) {
 	writeCount(r.Republished, "original gone, republished to every group")
 	writeCount(r.Skipped, "original gone, skipped")
 	writeCount(r.Refused, "original gone, needs --republish or --allow-missing")
+	writeCount(r.Blocked, "not reached, because it would stop at the first of those")
 	writeCount(r.Duplicates, "duplicate dead letters ignored")
 	writeCount(r.Remaining, "remaining")
 }

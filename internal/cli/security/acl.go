@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -70,7 +71,7 @@ can only be allowed something. The flag --group, in contrast, names a consumer g
 // warnOfIgnoredGroups warns if one of the ACLs is for a group, although no client has groups. It says
 // nothing on Apache Kafka, which hides its policy.
 func warnOfIgnoredGroups(ctx context.Context, c *command.CLI, cl *admin.Client, acls []access.ACL) {
-	if !slices.ContainsFunc(acls, access.ACL.IsForGroup) {
+	if !slices.ContainsFunc(acls, func(a access.ACL) bool { return a.IsForGroup() }) {
 		return
 	}
 	if policy, err := cl.AuthorizerPolicy(ctx); err == nil && !policy.UsesGroups {

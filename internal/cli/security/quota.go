@@ -13,7 +13,6 @@ import (
 
 	"github.com/moldau/moldau/internal/cli/command"
 	"github.com/moldau/moldau/internal/client/admin"
-	"github.com/moldau/moldau/internal/kit/units"
 )
 
 // NewQuota returns the command `moldau quota`.
@@ -109,11 +108,7 @@ For an IP address:
 // parseQuota parses KEY=VALUE. The broker validates the key and the range of the value.
 func parseQuota(arg string) (key string, value float64, err error) {
 	key, text, _ := strings.Cut(arg, "=")
-	number, err := units.KindOf(key).Expand(text)
-	if err == nil {
-		value, err = strconv.ParseFloat(number, 64)
-	}
-	if err != nil {
+	if value, err = admin.ParseQuotaValue(key, text); err != nil {
 		return "", 0, command.Usagef("invalid quota %q; expected KEY=NUMBER, such as producer_byte_rate=10MiB", arg)
 	}
 	return key, value, nil

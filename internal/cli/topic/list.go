@@ -156,6 +156,8 @@ func topicHealth(t admin.TopicSummary) string {
 		return fmt.Sprintf("%d offline", t.Offline)
 	case t.Corrupt > 0:
 		return fmt.Sprintf("%d corrupt", t.Corrupt)
+	case t.UnderMinISR > 0:
+		return fmt.Sprintf("%d under-min-isr", t.UnderMinISR)
 	case t.UnderReplicated > 0:
 		return fmt.Sprintf("%d under-replicated", t.UnderReplicated)
 	}

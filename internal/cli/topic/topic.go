@@ -16,12 +16,12 @@ import (
 
 // New returns the command `moldau topic`.
 func New(c *command.CLI) *cobra.Command {
-	return command.NewParent("topic", "Create, list, describe, alter, move, trim, delete and undelete topics",
+	return command.NewParent("topic", "Create, list, describe, count, alter, move, trim, delete and undelete topics",
 		`  moldau topic create orders -p 6 -c retention.ms=86400000
   moldau topic list
   moldau topic describe orders`,
 		newTopicCreate(c), c.Watchable(newTopicList(c)), c.Watchable(newTopicDescribe(c)), newTopicAlter(c),
-		newTopicMove(c), newTopicTrimPrefix(c), newTopicDelete(c), newTopicUndelete(c))
+		newTopicCount(c), newTopicMove(c), newTopicTrimPrefix(c), newTopicDelete(c), newTopicUndelete(c))
 }
 
 func newTopicCreate(c *command.CLI) *cobra.Command {

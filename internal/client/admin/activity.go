@@ -129,3 +129,18 @@ func (a Activity) Lag(group string) (waiting, deletedUnread int64, ok bool) {
 	}
 	return waiting, deletedUnread, ok
 }
+
+// LacksCommits reports whether a topic of a group has records in a partition without a committed offset.
+// Its Lag is then a lower bound.
+func (a Activity) LacksCommits(group string) bool {
+	for topic, committed := range a.Committed[group] {
+		for p := range a.Topics[topic].Partitions {
+			_, isCommitted := committed[p]
+			end := a.End.Lookup(topic, p)
+			if !isCommitted && (end == nil || LagEnd(*end, a.RecordsEnd.Lookup(topic, p)) > a.Start[topic][p]) {
+				return true
+			}
+		}
+	}
+	return false
+}

@@ -106,7 +106,7 @@ func (s *survey) info(r replicaDetails) ClusterInfo {
 		info.Controller = -1
 	}
 	for _, t := range s.meta.Topics {
-		info.add(t, s.down, r.faults, r.adding[t.Topic]) // counts the topic's problems
+		info.add(t, ReplicaHealth{faults: r.faults, down: s.down, adding: r.adding, minISR: r.minISR})
 		info.Topics++
 		info.Partitions += len(t.Partitions)
 	}

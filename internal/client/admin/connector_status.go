@@ -165,8 +165,28 @@ func (cl *Client) ListConnectors(
 			s.State = ConnectorDown
 		}
 		s.Copies = copies[i]
+		s.forgetOldFigures()
 	}
 	return connectors, nil
+}
+
+// forgetOldFigures clears what a report has only repeated from the time when its connector worked.
+func (s *ConnectorStatus) forgetOldFigures() {
+	hasExited := s.State == ConnectorDown || s.State == ConnectorStopped
+	if hasExited {
+		s.RetainedWALBytes = nil
+	}
+	for i := range s.Tables {
+		t := &s.Tables[i]
+		if hasExited {
+			t.Lag = nil
+			t.SecondsLeft = 0
+		}
+		seemsToWork := s.Kind != ConnectorPipe && t.Error == "" && t.State != TableOutdated
+		if seemsToWork && (hasExited || s.State == ConnectorRetrying) {
+			t.State = "unknown"
+		}
+	}
 }
 
 // countMembers returns nil if the group cannot be described, as without the permission.

@@ -29,7 +29,11 @@ type ReplicaHealth struct {
 	down   map[int32]string // by broker, the words that say how it has failed
 	// adding has the replicas that reassignments are adding, by topic and partition. They may be behind.
 	adding map[string]map[int32][]int32
+	minISR map[string]int // by topic, as far as it is degraded and its configs can be read
 }
+
+// Adding returns the replicas that reassignments are adding to a topic, by partition.
+func (h ReplicaHealth) Adding(topic string) map[int32][]int32 { return h.adding[topic] }
 
 // ReadReplicaHealth asks the brokers that have an in-sync replica of the topics for their faulty replicas.
 // Apache Kafka reports none. A broker that does not respond is down, unless the active controller hears
@@ -56,10 +60,14 @@ func (cl *Client) ReadReplicaHealth(ctx context.Context, topics kadm.TopicDetail
 			}
 		}
 	}
+	ctx, cancel := context.WithTimeout(ctx, cl.allowForDistance(probeTimeout))
+	defer cancel()
+	partitions := degraded(topics, h.down, h.faults)
+	if len(partitions) > 0 {
+		h.minISR, _ = cl.minISRs(ctx, partitions.Topics())
+	}
 	if mayHaveController { // only that can list the reassignments
-		ctx, cancel := context.WithTimeout(ctx, cl.allowForDistance(probeTimeout))
-		defer cancel()
-		h.adding = cl.addingReplicas(ctx, degraded(topics, h.down, h.faults))
+		h.adding = cl.addingReplicas(ctx, partitions)
 	}
 	return h
 }

@@ -28,6 +28,8 @@ type Health struct {
 	Warnings []string `json:"warnings"`
 	// Notes describe what is worth knowing, but no fault.
 	Notes []string `json:"notes,omitempty"`
+	// MayLackTopics means that the user may not describe every topic, and that the others are not checked.
+	MayLackTopics bool `json:"mayLackTopics,omitempty"`
 	// AwaitsFinalizing means that all brokers have been upgraded, and can still go back.
 	AwaitsFinalizing bool `json:"awaitsFinalizing,omitempty"`
 }
@@ -120,6 +122,7 @@ func (s *survey) health(ctx context.Context, replicas replicaDetails) (Health, e
 	h.Warnings = append(h.Warnings, security.warnings()...)
 	h.Notes = append(h.Notes, security.notes()...)
 	h.Healthy = len(h.Nodes) == 0 && len(h.Partitions) == 0
+	h.MayLackTopics = s.client.isDeniedSomeTopics(ctx)
 	return h, ctx.Err()
 }
 
@@ -281,17 +284,22 @@ type ProblemCounts struct {
 	UnderReplicated int `json:"underReplicatedPartitions"`
 	Offline         int `json:"offlinePartitions"`
 	Corrupt         int `json:"corruptPartitions"`
+	// UnderMinISR counts those of UnderReplicated that are known to reject writes with acks=all.
+	UnderMinISR int `json:"underMinIsrPartitions,omitempty"`
 }
 
 // add counts the problems that diagnose finds in a topic.
-func (c *ProblemCounts) add(t kadm.TopicDetail, down map[int32]string, faults Faults, adding map[int32][]int32) {
+func (c *ProblemCounts) add(t kadm.TopicDetail, h ReplicaHealth) {
 	for _, p := range t.Partitions {
-		problem, ok := diagnose(p, down, faults, adding[p.Partition], 0 /* minISR */)
+		problem, ok := diagnose(p, h.down, h.faults, h.adding[t.Topic][p.Partition], h.minISR[t.Topic])
 		switch {
 		case problem.Condition == Offline:
 			c.Offline++
 		case problem.Condition == Corrupt:
 			c.Corrupt++
+		case problem.Condition == UnderMinISR:
+			c.UnderReplicated++
+			c.UnderMinISR++
 		case ok:
 			c.UnderReplicated++
 		}

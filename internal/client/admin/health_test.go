@@ -99,7 +99,7 @@ func TestTopicCounts(t *testing.T) {
 		t.Errorf("the replication is %s, want 1-3", got)
 	}
 	var got ProblemCounts
-	got.add(partlyReassigned(), map[int32]string{1: "is down"}, nil, nil)
+	got.add(partlyReassigned(), ReplicaHealth{down: map[int32]string{1: "is down"}})
 	if got != (ProblemCounts{Offline: 1, UnderReplicated: 1}) {
 		t.Errorf("got %+v, want one offline and one under-replicated partition", got)
 	}

@@ -38,6 +38,8 @@ func (o Offsets) Lookup(topic string, partition int32) *int64 {
 const (
 	TimestampLatest   = -1
 	TimestampEarliest = -2
+	// TimestampEarliestLocal asks for the local log start offset (KIP-405).
+	TimestampEarliestLocal = -4
 	// timestampRecordsEnd is sent as TimestampLatest with wire.RecordsEndTag, which other brokers ignore.
 	timestampRecordsEnd = math.MinInt64
 )

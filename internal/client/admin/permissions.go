@@ -65,3 +65,12 @@ func (cl *Client) checkMayDelete(ctx context.Context, resource access.Resource, 
 func deletePermission(resource access.Resource, name string) wire.Permission {
 	return wire.Permission{Operation: int8(access.Delete), Resource: int8(resource), Name: name}
 }
+
+// isDeniedSomeTopics reports whether this client is known to lack DESCRIBE on the wildcard for topics.
+func (cl *Client) isDeniedSomeTopics(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, cl.allowForDistance(probeTimeout))
+	defer cancel()
+	all := wire.Permission{Operation: int8(access.Describe), Resource: int8(access.Topic), Name: access.Wildcard}
+	granted, err := cl.CheckPermissions(ctx, []wire.Permission{all})
+	return err == nil && !granted[all]
+}

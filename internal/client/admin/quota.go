@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -33,6 +34,19 @@ func (e QuotaEntity) String() string {
 type Quotas struct {
 	Entity QuotaEntity        `json:"entity"`
 	Values map[string]float64 `json:"quotas"`
+}
+
+// ParseQuotaValue reads a number, which may have a unit if the key is a byte rate.
+func ParseQuotaValue(key, text string) (float64, error) {
+	number, err := ParseConfigValue(key, text)
+	if err != nil {
+		return 0, err
+	}
+	value, err := strconv.ParseFloat(number, 64)
+	if err != nil {
+		return 0, &Error{Message: fmt.Sprintf("%s: %q is not a number", key, text)}
+	}
+	return value, nil
 }
 
 // ListQuotas returns the quotas of the entities that have the components of filter, sorted by entity.

@@ -32,10 +32,11 @@ func BoundedRecords(b record.Batch, c *record.Codecs) iter.Seq2[record.Excerpt, 
 
 // Record is a record of a partition. Its bytes are valid only during the call that receives it.
 type Record struct {
-	Partition   int32
-	LeaderEpoch ident.LeaderEpoch // of its batch
-	Codec       record.Codec      // of its batch
-	ProducerID  ident.ProducerID  // of its batch
+	Partition       int32
+	LeaderEpoch     ident.LeaderEpoch // of its batch
+	Codec           record.Codec      // of its batch
+	ProducerID      ident.ProducerID  // of its batch
+	IsTransactional bool
 	record.Excerpt
 }
 
@@ -110,11 +111,12 @@ func (cl *Client) decodeFetched(
 			for r, err := range decode(batch, &cl.codecs) {
 				err = cmp.Or(err, ctx.Err())
 				found := Record{
-					Partition:   rp.Partition,
-					LeaderEpoch: batch.LeaderEpoch(),
-					Codec:       batch.Codec(),
-					ProducerID:  batch.ProducerID(),
-					Excerpt:     r,
+					Partition:       rp.Partition,
+					LeaderEpoch:     batch.LeaderEpoch(),
+					Codec:           batch.Codec(),
+					ProducerID:      batch.ProducerID(),
+					IsTransactional: batch.IsTransactional(),
+					Excerpt:         r,
 				}
 				switch {
 				case err != nil:
@@ -129,6 +131,32 @@ func (cl *Client) decodeFetched(
 		}
 		next = max(next, int64(batch.LastOffset())+1)
 	}
+}
+
+// FindTxnState says what has become of the transaction of a record: "committed", "aborted" or "open".
+// It returns "unknown" if the leader cannot be asked.
+func (cl *Client) FindTxnState(ctx context.Context, topic string, partition int32, offset int64) string {
+	const firstBatchOnly = 1
+	q := fetchQuery{topic: topic, partition: partition, offset: offset, isolation: ReadCommitted}
+	q.bytesMax = firstBatchOnly
+	fetched, _ := cl.fetchPartition(ctx, q) // nil after an error
+	if fetched == nil {
+		return "unknown"
+	}
+	if offset >= fetched.LastStableOffset {
+		return "open"
+	}
+	state := "aborted"
+	next, err := cl.VisitFetched(ctx, fetched, offset, func(r Record) bool {
+		if int64(r.Offset) == offset {
+			state = "committed"
+		}
+		return false
+	})
+	if err != nil || (state == "aborted" && next == offset) {
+		return "unknown"
+	}
+	return state
 }
 
 // abortFilter hides the markers and the aborted transactions in one Fetch response (KIP-98).

@@ -38,7 +38,7 @@ type ScanResult[T any] struct {
 	Matches []T
 	// Remaining holds the ranges with which another scan continues, without gaps or repetitions.
 	Remaining map[int32]OffsetRange
-	Scanned   int64           // records passed to Match
+	Scanned   int64           // records passed to Match that are not in Remaining
 	Errors    map[int32]error // by partition
 }
 
@@ -57,6 +57,7 @@ type match[T any] struct {
 	partition int32
 	offset    int64
 	timestamp moldau.Timestamp
+	rank      int64 // the records of its partition that precede it in the order of the scan
 }
 
 // ScanRecords returns the first matches of a scan. It holds at most Limit matches for each partition
@@ -64,23 +65,77 @@ type match[T any] struct {
 func ScanRecords[T any](ctx context.Context, cl *Client, s Scan[T]) ScanResult[T] {
 	result := ScanResult[T]{Matches: []T{}, Remaining: map[int32]OffsetRange{}, Errors: map[int32]error{}}
 	var best []match[T]
+	finished := startScans(ctx, cl, &s)
+	scanned := map[int32]int64{}
+	// keep returns the later matches to the remaining ranges.
+	keep := func(n int) {
+		for _, dropped := range best[n:] {
+			r := result.Remaining[dropped.partition]
+			r.Start = min(r.Start, dropped.offset)
+			r.End = max(r.End, dropped.offset+1)
+			result.Remaining[dropped.partition] = r
+			scanned[dropped.partition] = min(scanned[dropped.partition], dropped.rank)
+		}
+		best = best[:n]
+	}
+	var slowest *partitionScan[T] // of those that have run out of time
+	for p := range finished {
+		scanned[p.partition] = p.scanned
+		result.Remaining[p.partition] = p.rest
+		if p.err != nil {
+			result.Errors[p.partition] = p.err
+		}
+		best = mergeMatches(best, p.matches, s.Backward)
+		keep(min(s.Limit, len(best)))
+		if p.isOutOfTime() && (slowest == nil || p.mayPrecede(slowest.reached)) {
+			slowest = p
+		}
+	}
+	// The next scan may find matches in the slowest partition that belong before those of the others.
+	isTooEarly := func(m match[T]) bool {
+		return slowest != nil && m.partition != slowest.partition && slowest.mayPrecede(m.timestamp)
+	}
+	if i := slices.IndexFunc(best, isTooEarly); i >= 0 {
+		keep(i)
+	}
+	for _, m := range best {
+		result.Matches = append(result.Matches, m.value)
+	}
+	for _, n := range scanned {
+		result.Scanned += n
+	}
+	for partition, r := range result.Remaining {
+		if r.Start >= r.End {
+			delete(result.Remaining, partition)
+		}
+	}
+	return result
+}
+
+// startScans reads the partitions a few at a time, and sends each when it is done.
+func startScans[T any](ctx context.Context, cl *Client, s *Scan[T]) <-chan *partitionScan[T] {
 	metadata, _ := cl.TopicDetails(ctx, s.Topic) // each fetch reports the error
 	finished := make(chan *partitionScan[T])
 	go func() {
 		defer close(finished)
 		var wg sync.WaitGroup
 		slots := make(chan struct{}, scanConcurrency)
-		deadline := time.Now().Add(s.Budget)
+		start, started := time.Now(), 0
 		for partition, r := range s.Ranges {
 			slots <- struct{}{}
+			// The partitions share the budget, so that they get about equally far.
+			rounds := (len(s.Ranges) + scanConcurrency - 1) / scanConcurrency
+			share := s.Budget * time.Duration(started/scanConcurrency+1) / time.Duration(rounds)
+			started++
 			wg.Go(func() {
 				p := &partitionScan[T]{
-					Scan:       &s,
+					Scan:       s,
 					client:     cl,
 					metadata:   metadata,
 					partition:  partition,
 					rest:       r,
-					deadline:   deadline,
+					turnEnd:    start.Add(share),
+					deadline:   start.Add(s.Budget),
 					fetchBytes: firstFetchBytes,
 				}
 				p.run(ctx)
@@ -90,31 +145,7 @@ func ScanRecords[T any](ctx context.Context, cl *Client, s Scan[T]) ScanResult[T
 		}
 		wg.Wait()
 	}()
-	for p := range finished {
-		result.Scanned += p.scanned
-		result.Remaining[p.partition] = p.rest
-		if p.err != nil {
-			result.Errors[p.partition] = p.err
-		}
-		best = mergeMatches(best, p.matches, s.Backward)
-		// The matches beyond the limit go back into the remaining ranges.
-		for _, dropped := range best[min(s.Limit, len(best)):] {
-			r := result.Remaining[dropped.partition]
-			r.Start = min(r.Start, dropped.offset)
-			r.End = max(r.End, dropped.offset+1)
-			result.Remaining[dropped.partition] = r
-		}
-		best = best[:min(s.Limit, len(best))]
-	}
-	for _, m := range best {
-		result.Matches = append(result.Matches, m.value)
-	}
-	for partition, r := range result.Remaining {
-		if r.Start >= r.End {
-			delete(result.Remaining, partition)
-		}
-	}
-	return result
+	return finished
 }
 
 // mergeMatches merges by timestamp. It keeps the order within a and b even if their timestamps are
@@ -140,13 +171,24 @@ type partitionScan[T any] struct {
 	client    *Client
 	metadata  kadm.TopicDetails // nil once it may be stale
 	partition int32
-	deadline  time.Time // after it, no further forward fetch or backward window starts
+	turnEnd   time.Time // after it, no further forward fetch or backward window starts
+	deadline  time.Time // for the retries of a fetch
 
 	rest       OffsetRange // not read yet
 	fetchBytes int32       // the size limit of a fetch, which doubles up to fetchBytesMax
 	matches    []match[T]
-	scanned    int64 // records that have been tested for a match
+	scanned    int64            // records that have been tested for a match
+	reached    moldau.Timestamp // of the record that is last in the order of the scan
 	err        error
+}
+
+func (p *partitionScan[T]) isOutOfTime() bool {
+	return p.err == nil && p.rest.Start < p.rest.End && len(p.matches) < p.Limit && p.scanned > 0
+}
+
+// mayPrecede reports whether the rest can have a record that the scan would list before a timestamp.
+func (p *partitionScan[T]) mayPrecede(t moldau.Timestamp) bool {
+	return p.reached != t && (p.reached < t) != p.Backward
 }
 
 func (p *partitionScan[T]) run(ctx context.Context) {
@@ -170,7 +212,7 @@ func (p *partitionScan[T]) run(ctx context.Context) {
 				window *= 2
 			}
 		}
-		if time.Now().After(p.deadline) {
+		if time.Now().After(p.turnEnd) {
 			return
 		}
 	}
@@ -183,6 +225,7 @@ func (p *partitionScan[T]) readForward(ctx context.Context) error {
 			return false
 		}
 		p.matches = p.appendIfMatch(p.matches, r)
+		p.reached = r.Timestamp
 		return true
 	})
 }
@@ -192,21 +235,32 @@ func (p *partitionScan[T]) readWindow(ctx context.Context, size int64) error {
 	window := OffsetRange{max(p.rest.Start, p.rest.End-size), p.rest.End}
 	restEnd := window.Start // where the rest ends after this window
 	wanted := p.Limit - len(p.matches)
+	before := p.scanned
+	firstKept := before // the rank, counted forward, from which the records of the window stay read
 	var found []match[T]
 	for window.Start < window.End {
 		err := p.fetch(ctx, &window, func(r Record) bool {
+			if p.scanned == before {
+				p.reached = r.Timestamp
+			}
 			found = p.appendIfMatch(found, r)
 			if len(found) > wanted {
 				restEnd = found[0].offset + 1 // the next scan reads the dropped match again
+				firstKept = found[0].rank + 1
 				found = found[1:]
 			}
 			return true
 		})
 		if err != nil {
+			p.scanned = before
 			return err
 		}
 	}
 	slices.Reverse(found)
+	for i := range found {
+		found[i].rank = before + p.scanned - 1 - found[i].rank
+	}
+	p.scanned -= firstKept - before
 	p.matches = append(p.matches, found...)
 	p.rest.End = restEnd
 	return nil
@@ -215,7 +269,7 @@ func (p *partitionScan[T]) readWindow(ctx context.Context, size int64) error {
 func (p *partitionScan[T]) appendIfMatch(matches []match[T], r Record) []match[T] {
 	p.scanned++
 	if value, ok := p.Match(r); ok {
-		return append(matches, match[T]{value, p.partition, int64(r.Offset), r.Timestamp})
+		return append(matches, match[T]{value, p.partition, int64(r.Offset), r.Timestamp, p.scanned - 1})
 	}
 	return matches
 }

@@ -148,8 +148,8 @@ type OffsetChange struct {
 	Partition int32  `json:"partition"`
 	Before    *int64 `json:"before"` // nil if no offset was committed
 	After     int64  `json:"after"`
-	// Unfinished counts the records of a share group whose state the change discards, including redriven ones.
-	// Those before After are dropped, and all from After on are delivered anew.
+	// Unfinished counts the records of a share group whose state the change discards. Those before After are
+	// dropped, and all from After on are delivered anew. Only queue.CountRedriven includes the redriven ones.
 	Unfinished *int64 `json:"unfinished,omitempty"`
 }
 

@@ -36,11 +36,15 @@ type Replication struct {
 }
 
 // ReplicationOf returns the range of the numbers of replicas among the partitions of a topic.
-func ReplicationOf(d kadm.TopicDetail) (r Replication) {
+func ReplicationOf(d kadm.TopicDetail) Replication { return replicationWithout(d, nil) }
+
+// replicationWithout leaves out the replicas that reassignments are adding, by partition.
+func replicationWithout(d kadm.TopicDetail, adding map[int32][]int32) (r Replication) {
 	r.Min = d.Partitions.NumReplicas() // of any partition
 	for _, p := range d.Partitions {
-		r.Min = min(r.Min, len(p.Replicas))
-		r.Max = max(r.Max, len(p.Replicas))
+		n := len(p.Replicas) - len(adding[p.Partition])
+		r.Min = min(r.Min, n)
+		r.Max = max(r.Max, n)
 	}
 	if r.Max == r.Min {
 		r.Max = 0
@@ -292,8 +296,8 @@ func SummarizeTopic(d kadm.TopicDetail, replicas ReplicaHealth) TopicSummary {
 		Name:        d.Topic,
 		ID:          ident.TopicID(d.ID).String(),
 		Partitions:  len(d.Partitions),
-		Replication: ReplicationOf(d),
+		Replication: replicationWithout(d, replicas.Adding(d.Topic)),
 	}
-	t.ProblemCounts.add(d, replicas.down, replicas.faults, replicas.adding[d.Topic])
+	t.ProblemCounts.add(d, replicas)
 	return t
 }

@@ -212,6 +212,7 @@ type MeasuredGroup struct {
 	GroupSummary
 	LagRecords    *int64 `json:"lagRecords"`
 	DeletedUnread int64  `json:"deletedUnreadRecords"`
+	IsLowerBound  bool   `json:"lagIsLowerBound,omitempty"` // see Activity.LacksCommits
 }
 
 // MeasureGroups adds the lag to groups, as far as the brokers report it in time.
@@ -228,6 +229,7 @@ func (cl *Client) MeasureGroups(ctx context.Context, groups []GroupSummary) []Me
 		if waiting, deleted, ok := activity.Lag(g.Name); ok && len(activity.Committed[g.Name]) > 0 {
 			measured[i].LagRecords = &waiting
 			measured[i].DeletedUnread = deleted
+			measured[i].IsLowerBound = activity.LacksCommits(g.Name)
 		}
 	}
 	return measured

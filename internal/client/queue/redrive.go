@@ -51,7 +51,9 @@ type RedriveResult struct {
 	Republished int64 `json:"republished"`
 	Skipped     int64 `json:"skipped"`
 	// Refused counts, in a dry run, the records at the first of which the redrive would stop.
-	Refused    int64 `json:"refused"`
+	Refused int64 `json:"refused"`
+	// Blocked counts, in a dry run, the other records after the first refused one.
+	Blocked    int64 `json:"blocked,omitempty"`
 	Duplicates int64 `json:"duplicates"` // further dead letters of the same records
 	// Remaining is the number of dead letters that have not been reached, without those written since the
 	// start. For a long topic it includes offsets that have not been read.
@@ -60,7 +62,17 @@ type RedriveResult struct {
 }
 
 // Handled returns the number of records that the redrive has passed.
-func (r RedriveResult) Handled() int64 { return r.Redriven + r.Republished + r.Skipped + r.Refused }
+func (r RedriveResult) Handled() int64 {
+	return r.Redriven + r.Republished + r.Skipped + r.Refused + r.Blocked
+}
+
+// count adds n to one of the counts, unless the redrive would have stopped before.
+func (r *RedriveResult) count(field *int64, n int) {
+	if r.Refused > 0 {
+		field = &r.Blocked
+	}
+	*field += int64(n)
+}
 
 // ErrOriginalGone is the cause of a redrive that stopped at a record that cannot be delivered again.
 var ErrOriginalGone = errors.New("the original record is gone")
@@ -261,7 +273,7 @@ func (r *redrive) step(parent context.Context, batch []deadLetter) (n int, err e
 	}
 	if batch[0].gone == "" {
 		n, err = r.makeDeliverable(ctx, leading(batch, func(l deadLetter) bool { return l.gone == "" }))
-		r.result.Redriven += int64(n)
+		r.result.count(&r.result.Redriven, n)
 	} else {
 		n = 1
 		err = r.handleGone(ctx, batch[0])
@@ -353,7 +365,7 @@ func (r *redrive) handleGone(ctx context.Context, l deadLetter) error {
 		if err := r.republish(ctx, l); err != nil {
 			return err
 		}
-		r.result.Republished++
+		r.result.count(&r.result.Republished, 1)
 	case r.SkipGone:
 		r.result.Skipped++
 	case r.DryRun:

@@ -64,7 +64,8 @@ func (i *Identifier) identify(ctx context.Context, c serde.Context, f *Field) {
 		if !mayBeInteger && len(i.known) < lookupsSizeMax {
 			i.known[key] = f.Fingerprint
 		}
-	case errors.Is(decoded.Err, serde.ErrTemporary), decoded.Err != nil && !mayBeInteger:
+	case decoded.Err == nil, mayBeInteger && errors.Is(decoded.Err, ErrNoRegistry):
+	case !mayBeInteger, errors.Is(decoded.Err, serde.ErrTemporary):
 		f.Fingerprint = unknownFingerprint
 	}
 }

@@ -227,7 +227,7 @@ func TestCopyKeepsTheMeaningOfSchemaIDs(t *testing.T) {
 		{exact(source), registryWith(t), Encoding{}, "cannot check the schema ID 1 of the value"},
 		{exact(source), nil, Encoding{}, kept},
 		{exact(source), other, Encoding{Format: Raw}, kept},
-		{exact(unavailable), other, Encoding{}, "read without a registry"},
+		{exact(unavailable), other, Encoding{}, "read without its schema"},
 		{exact(unavailable), unavailable, Encoding{}, kept},
 		{decoded, source, Encoding{}, kept},
 		{strings.Replace(decoded, "cents", "celsius", 1), other, Encoding{}, "name the right one with --value-schema"},

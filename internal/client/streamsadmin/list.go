@@ -3,6 +3,7 @@ package streamsadmin
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -17,13 +18,14 @@ type Summary struct {
 	State          string `json:"state"`
 	Library        string `json:"library,omitempty"` // moldau or kafka; known only while the group is stable
 	InternalTopics int    `json:"internalTopics"`
-	Failed         bool   `json:"failed,omitempty"` // it has no members, and an error stopped the last instance
-	Stuck          bool   `json:"stuck,omitempty"`  // an instance reports a task that has input and cannot advance
+	Failed         bool   `json:"failed,omitempty"`   // it has no members, and an error stopped the last instance
+	TimedOut       bool   `json:"timedOut,omitempty"` // it has no members, and the last instance has vanished
+	Stuck          bool   `json:"stuck,omitempty"`    // an instance reports a task that has input and cannot advance
 }
 
 // List returns the streams applications, sorted by name. It recognizes a running
-// application by its assignor, and a stopped or rebalancing one by its internal topics. The result
-// may come with ErrIncompleteList.
+// application by its assignor, and a stopped or rebalancing one by its internal topics or its
+// offsets. The result may come with ErrIncompleteList.
 func List(ctx context.Context, cl *admin.Client) ([]Summary, error) {
 	groups, listErr := cl.ListGroups(ctx, nil /* states */, nil /* types */)
 	if !admin.IsUsableList(listErr) {
@@ -50,16 +52,23 @@ func List(ctx context.Context, cl *admin.Client) ([]Summary, error) {
 			return nil, admin.GroupError(name, d.Err)
 		}
 	}
-	apps := selectApplications(groups, described, topics.Names())
+	stopped := slices.DeleteFunc(slices.Clone(groups), func(g admin.GroupSummary) bool { return g.State != "Empty" })
+	apps := selectApplications(groups, described, topics.Names(), SurveyGroups(ctx, cl, stopped))
 	apps = admin.ReadEach(apps, func(app Summary) Summary {
-		app.Failed = app.State == "Empty" && endsWithError(readStops(ctx, cl, app.Name))
+		if app.State == "Empty" {
+			stops := readStops(ctx, cl, app.Name)
+			app.Failed = endsWithError(stops)
+			app.TimedOut = len(stops) > 0 && stops[0].Kind == "timeout"
+		}
 		return app
 	})
 	return apps, listErr
 }
 
 // selectApplications returns the groups that are stream processing applications.
-func selectApplications(groups []admin.GroupSummary, described kadm.DescribedGroups, topics []string) []Summary {
+func selectApplications(
+	groups []admin.GroupSummary, described kadm.DescribedGroups, topics []string, stopped Survey,
+) []Summary {
 	internalTopics := countInternalTopics(groups, topics)
 	apps := []Summary{}
 	for _, g := range groups {
@@ -67,7 +76,8 @@ func selectApplications(groups []admin.GroupSummary, described kadm.DescribedGro
 		library := libraryOf(g.Type, protocol)
 		// A group without an assignor is stopped or rebalancing.
 		mayBeApplication := protocol == "" && g.Type != "consumer" && g.Type != "share"
-		if library != "" || (mayBeApplication && internalTopics[g.Name] > 0) {
+		hasTraces := internalTopics[g.Name] > 0 || stopped.IsApplication(g.Name) == Proven
+		if library != "" || (mayBeApplication && hasTraces) {
 			apps = append(apps, Summary{
 				Name:           g.Name,
 				State:          g.State,

@@ -32,7 +32,7 @@ func TestSelectApplications(t *testing.T) {
 		{Name: "java", State: "Stable", Library: "kafka"},
 		{Name: "kip1071", State: "Stable", Library: "kafka"},
 	}
-	if got := selectApplications(groups, described, topics); !slices.Equal(got, want) {
+	if got := selectApplications(groups, described, topics, Survey{}); !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }

@@ -17,9 +17,6 @@ import (
 	"github.com/moldau/moldau/internal/config"
 )
 
-// timestampEarliestLocal asks ListOffsets for the local log start offset (KIP-405).
-const timestampEarliestLocal = -4
-
 // Status describes both tiers of one partition. End offsets are exclusive. A pointer is nil if
 // the partition's leader did not report the value.
 type Status struct {
@@ -72,7 +69,7 @@ func Statuses(ctx context.Context, cl *admin.Client, topic string) ([]Status, er
 	})
 	// OptionalOffsets omits the offsets that the leaders do not report in time.
 	starts := cl.OptionalOffsets(ctx, partitions, admin.TimestampEarliest)
-	localStarts := cl.OptionalOffsets(ctx, partitions, timestampEarliestLocal)
+	localStarts := cl.OptionalOffsets(ctx, partitions, admin.TimestampEarliestLocal)
 	ends := cl.OptionalOffsets(ctx, partitions, admin.TimestampLatest)
 	sizes := cl.LogSizes(ctx, details.Sorted()...)
 

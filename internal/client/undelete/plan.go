@@ -150,6 +150,9 @@ func (j *job) checkComplete(ctx context.Context, l *Listing) error {
 	return j.checkConsent(d, l)
 }
 
+// ErrMayBeMissing is the cause of a refusal that Options.AllowMissing overrides.
+var ErrMayBeMissing = errors.New("some records may be missing")
+
 // checkConsent returns an error unless the user accepts that only a part of d is restored.
 func (o Options) checkConsent(d *Deletion, l *Listing) error {
 	d.Missing = append(d.Missing, l.DescribeUnasked()...)
@@ -159,6 +162,7 @@ func (o Options) checkConsent(d *Deletion, l *Listing) error {
 	return &admin.Error{
 		Message: fmt.Sprintf("some records of %s may be missing: %s", d.Topic, strings.Join(d.Missing, "; ")),
 		Hint:    "add --allow-missing to restore the available records",
+		Err:     ErrMayBeMissing,
 	}
 }
 

@@ -96,10 +96,9 @@ func (p *Pipe) work(ctx context.Context) error {
 	if err := p.commitStarts(ctx, clusters.source, starts); err != nil {
 		return err
 	}
-	if p.stops != nil { // a member cannot leave its group while it joins
-		if isDone, err := p.hasReachedStops(ctx, clusters.source); isDone || err != nil {
-			return err
-		}
+	isAhead := func(stop admin.GroupOffset) bool { return starts.all[stop.Topic][stop.Partition] < stop.Offset }
+	if p.stops != nil && !slices.ContainsFunc(p.stops.ToSortedList("" /* group */), isAhead) {
+		return nil // a member could not leave its group while it joins
 	}
 	s, err := p.openSession(ctx, clusters, t)
 	if err != nil {

@@ -135,7 +135,7 @@ func (m groupMetrics) writeCommittedOffsets(w *metric.Writer, partition int32) {
 		}
 		positions = positions[:0]
 		m.b.groups.Visit(partition, func(machine *group.Groups) {
-			positions = machine.AppendPositions(positions, some)
+			positions = machine.AppendUncommitted(machine.AppendPositions(positions, some), some)
 		})
 		writePositions(w, positions)
 	}
@@ -146,10 +146,15 @@ func (m groupMetrics) writeCommittedOffsets(w *metric.Writer, partition int32) {
 // therefore never waits for another broker.
 func writePositions(w *metric.Writer, positions []group.Position) {
 	for _, p := range positions {
-		w.Gauge("kafka_consumergroup_current_offset",
-			"Committed offset of a group that this broker coordinates", float64(p.Next),
-			"consumergroup", strings.ToValidUTF8(p.Group, "\uFFFD"), "topic", p.Topic, "partition",
-			strconv.Itoa(int(p.Partition)))
+		name, partition := strings.ToValidUTF8(p.Group, "\uFFFD"), strconv.Itoa(int(p.Partition))
+		labels := []string{"consumergroup", name, "topic", p.Topic, "partition", partition}
+		if p.Next < 0 {
+			w.Gauge("moldau_group_uncommitted_partition",
+				"1 for an assigned partition in which a group that has other offsets has none", 1, labels...)
+		} else {
+			w.Gauge("kafka_consumergroup_current_offset",
+				"Committed offset of a group that this broker coordinates", float64(p.Next), labels...)
+		}
 	}
 }
 

@@ -2,6 +2,7 @@ package tlsconfig
 
 import (
 	"cmp"
+	"crypto/sha1"
 	"fmt"
 	"strings"
 	"unicode"
@@ -19,11 +20,14 @@ func decodeJKS(file string, open secrets) (store contents, err error) {
 	}
 	ks := keystore.New(keystore.WithOrderedAliases())
 	// The password only protects the integrity, which Java does not check if there is no password.
+	if open.store == "" && !open.wantKey {
+		file = withDigestOfNoPassword(file)
+	}
 	switch err := ks.Load(strings.NewReader(file), jksPassword(open.store)); {
-	case err != nil && !strings.Contains(err.Error(), "invalid digest"):
-		return store, fmt.Errorf("invalid JKS file: %w", err)
-	case err != nil && (open.store != "" || open.wantKey):
+	case err != nil && strings.Contains(err.Error(), "invalid digest"):
 		return store, errStorePassword
+	case err != nil:
+		return store, fmt.Errorf("invalid JKS file: %w", err)
 	}
 	for _, alias := range ks.Aliases() {
 		switch isKey := ks.IsPrivateKeyEntry(alias); {
@@ -54,6 +58,13 @@ func decodeJKS(file string, open secrets) (store contents, err error) {
 		}
 	}
 	return store, nil
+}
+
+// withDigestOfNoPassword replaces the digest at the end of a store, which the library always checks.
+func withDigestOfNoPassword(file string) string {
+	body := file[:max(len(file)-sha1.Size, 0)]
+	digest := sha1.Sum([]byte("Mighty Aphrodite" + body)) // the format puts this text after the password
+	return body + string(digest[:])
 }
 
 // jksPassword encodes a password in Latin-1, because the library takes each byte for a character.

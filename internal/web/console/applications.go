@@ -21,12 +21,14 @@ func listApplications(s *session, r *http.Request) (any, error) {
 	latest := s.history.latest(r.Context())
 	type row struct {
 		streamsadmin.Summary
-		Lag *int64 `json:"lag"`
+		Lag          *int64 `json:"lag"`
+		IsLowerBound bool   `json:"lagIsLowerBound"`
 	}
 	rows := make([]row, len(apps))
 	for i, a := range apps {
 		// An application's name is also that of its group.
-		rows[i] = row{a, newGroupRow(admin.GroupSummary{Name: a.Name}, latest.Activity).Lag}
+		group := newGroupRow(admin.GroupSummary{Name: a.Name}, latest.Activity)
+		rows[i] = row{a, group.Lag, group.IsLowerBound}
 	}
 	return listResult(rows, err)
 }

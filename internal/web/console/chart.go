@@ -71,13 +71,18 @@ func drawChart(s *session, r *http.Request) (any, error) {
 	}
 	width, _ := strconv.Atoi(r.FormValue("width"))
 	zone, _ := strconv.Atoi(r.FormValue("zone"))
-	s.history.latest(r.Context()) // waits briefly for the first sample
+	latest := s.history.latest(r.Context()) // waits briefly for the first sample
 	times, series := s.history.view(name, kind.metrics)
 	if minutes, err := strconv.ParseUint(r.FormValue("minutes"), 10, 16); err == nil {
 		times, series = samplesSince(time.Now().Add(-time.Duration(minutes)*time.Minute), times, series)
 	}
 	const widthMin, widthMax = 240, 4000 // in pixels
-	return renderChart(times, series, kind.scale, min(max(width, widthMin), widthMax), time.FixedZone("", zone*60))
+	width = min(max(width, widthMin), widthMax)
+	image, err := renderChart(times, series, kind.scale, width, time.FixedZone("", zone*60))
+	if kind.metrics[0] == lag && latest.lacksCommits(name) {
+		image = bytes.Replace(image, []byte("<metadata>"), []byte(`<metadata class="lower-bound">`), 1)
+	}
+	return image, err
 }
 
 // samplesSince drops the samples before start. It changes the elements of series.

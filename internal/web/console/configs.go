@@ -21,9 +21,14 @@ func alterTopicConfig(ctx context.Context, s *session, req configChange) (any, e
 }
 
 // alterBrokerConfig changes the config of the broker whose ID is the name, or without a name the
-// default of all brokers.
+// default of all brokers. It returns a sentence for each broker on which that has no effect.
 func alterBrokerConfig(ctx context.Context, s *session, req configChange) (any, error) {
-	return nil, alterConfig(ctx, s, kmsg.ConfigResourceTypeBroker, req)
+	change := admin.ConfigChange{Key: req.Key}
+	if req.Value == nil {
+		change.Op = admin.ConfigDelete
+	}
+	notes := s.admin.FindIneffective(ctx, kmsg.ConfigResourceTypeBroker, req.Name, []admin.ConfigChange{change})
+	return notes, alterConfig(ctx, s, kmsg.ConfigResourceTypeBroker, req)
 }
 
 func alterConfig(ctx context.Context, s *session, kind kmsg.ConfigResourceType, req configChange) error {

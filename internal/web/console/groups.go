@@ -21,6 +21,7 @@ type groupRow struct {
 	Topics        []string `json:"topics"`
 	Lag           *int64   `json:"lag"` // nil if unknown
 	DeletedUnread int64    `json:"deletedUnreadRecords"`
+	IsLowerBound  bool     `json:"lagIsLowerBound"` // of Lag
 }
 
 func newGroupRow(g admin.GroupSummary, a admin.Activity) groupRow {
@@ -28,6 +29,7 @@ func newGroupRow(g admin.GroupSummary, a admin.Activity) groupRow {
 	if waiting, deleted, ok := a.Lag(g.Name); ok && len(row.Topics) > 0 {
 		row.Lag = &waiting
 		row.DeletedUnread = deleted
+		row.IsLowerBound = a.LacksCommits(g.Name)
 	}
 	return row
 }
@@ -68,6 +70,17 @@ func largestLags(a admin.Activity) map[string]*int64 {
 		}
 	}
 	return largest
+}
+
+// lacksCommitsIn returns the topics whose largest lag is a lower bound.
+func lacksCommitsIn(a admin.Activity) map[string]bool {
+	topics := map[string]bool{}
+	for name, committed := range a.Committed {
+		for topic := range committed {
+			topics[topic] = topics[topic] || groupInTopic(admin.GroupSummary{Name: name}, topic, a).IsLowerBound
+		}
+	}
+	return topics
 }
 
 func listGroups(s *session, r *http.Request) (any, error) {
@@ -124,6 +137,7 @@ func previewReset(ctx context.Context, s *session, req resetQuery) (any, error) 
 	if err != nil {
 		return nil, err
 	}
+	queue.CountRedriven(ctx, s.admin, req.Name, changes)
 	return map[string]any{"changes": changes, "warning": ownership.WarnOfSeek(ctx, s.admin, req.Name)}, nil
 }
 

@@ -221,6 +221,14 @@ func (s snapshot) value(m metric, name string) *float64 {
 	return &v
 }
 
+// lacksCommits reports whether the lag of a group, or with an empty name the total, is a lower bound.
+func (s snapshot) lacksCommits(group string) bool {
+	if group != "" {
+		return s.LacksCommits(group)
+	}
+	return slices.ContainsFunc(slices.Collect(maps.Keys(s.Committed)), s.LacksCommits)
+}
+
 // view returns copies of the times and of one series for each metric. If there is no room for a new
 // series, it replaces the one that was viewed longest ago.
 func (h *history) view(name string, metrics []metric) (times []time.Time, series [][]float32) {

@@ -75,6 +75,10 @@ type record struct {
 	Columns   []string `json:"columns,omitempty"`
 	Line      string   `json:"line,omitempty"` // the JSON form of the record, unless it is truncated
 
+	// Transaction is the result of FindTxnState, if the query includes uncommitted records.
+	Transaction     string `json:"transaction,omitempty"`
+	isTransactional bool
+
 	Origin *queue.LetterOrigin `json:"origin,omitempty"` // only with recordQuery.Queue
 }
 
@@ -120,6 +124,7 @@ func scanPage(ctx context.Context, s *session, q recordQuery, viewer *recordView
 			if err != nil {
 				abort(invalidf("cannot filter offset %d of partition %d: %v", r.Offset, r.Partition, err))
 			}
+			out.isTransactional = r.IsTransactional
 			return out, passes
 		},
 	}
@@ -151,7 +156,7 @@ func scanPage(ctx context.Context, s *session, q recordQuery, viewer *recordView
 		}
 		page.Warnings = append(page.Warnings, fmt.Sprintf("Partition %d: %v", partition, err))
 	}
-	page.Records = result.Matches
+	page.Records = markUncommitted(ctx, s.admin, q, result.Matches)
 	page.Remaining = result.Remaining
 	for partition, r := range q.Remaining {
 		if _, wasRead := scan.Ranges[partition]; !wasRead { // it may have a leader again for the next page
@@ -161,6 +166,15 @@ func scanPage(ctx context.Context, s *session, q recordQuery, viewer *recordView
 	page.Scanned = result.Scanned
 	page.Undecoded = viewer.undecoded.Load()
 	return &page, nil
+}
+
+func markUncommitted(ctx context.Context, cl *admin.Client, q recordQuery, records []record) []record {
+	return admin.ReadEach(records, func(r record) record {
+		if q.Uncommitted && r.isTransactional {
+			r.Transaction = cl.FindTxnState(ctx, q.Name, r.Partition, r.Offset)
+		}
+		return r
+	})
 }
 
 // selectRanges returns the offsets that a query reads. It sets the page's Ends, and adds a warning for

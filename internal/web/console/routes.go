@@ -85,6 +85,7 @@ func (c *Console) sessionRoutes() map[string]func(*session, *http.Request) (any,
 		"GET /api/topics":            listTopics,
 		"GET /api/topics/deleted":    listDeletedTopics,
 		"GET /api/topic":             describeTopic,
+		"GET /api/topic/counts":      countRecords,
 		"GET /api/topic/groups":      listTopicGroups,
 		"POST /api/topic/create":     withBody(createTopic),
 		"POST /api/topic/delete":     withBody(deleteTopic),
@@ -129,7 +130,7 @@ func (c *Console) sessionRoutes() map[string]func(*session, *http.Request) (any,
 		"POST /api/acl/create":   withBody(createACLs),
 		"POST /api/acl/delete":   withBody(deleteACL),
 		"GET /api/quotas":        listQuotas,
-		"POST /api/quota/set":    withBody(setQuotas),
+		"POST /api/quota/set":    withBody(setQuota),
 		"POST /api/quota/delete": withBody(deleteQuotas),
 	}
 }
@@ -194,7 +195,11 @@ func withBody[T any](
 ) func(*session, *http.Request) (any, error) {
 	return func(s *session, r *http.Request) (any, error) {
 		var body T
-		if err := json.NewDecoder(r.Body).Decode(&body); err != nil {
+		err := json.NewDecoder(r.Body).Decode(&body)
+		if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && strings.HasPrefix(wrong.Value, "number") {
+			return nil, invalidf("the value for %s is too large, or not a whole number", strings.ToLower(wrong.Field))
+		}
+		if err != nil {
 			return nil, invalidf("invalid request: %v", err)
 		}
 		return handle(r.Context(), s, body)

@@ -8,6 +8,7 @@ import (
 	"runtime"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -180,5 +181,45 @@ func TestLagAfterRetention(t *testing.T) {
 	a.Start = admin.Offsets{"t": {0: 60}}
 	if waiting, deleted, _ := a.Lag("g"); waiting != 40 || deleted != 50 {
 		t.Errorf("%d records are waiting and %d were deleted unread, want 40 and 50", waiting, deleted)
+	}
+}
+
+// A budget of 0 ends each partition after one fetch or window, as a long search does after many.
+func TestScanKeepsTheOrderOfTimesAcrossPages(t *testing.T) {
+	b := startBroker(t)
+	b.post("topic/create", newTopic{Name: "t", Partitions: 3}, nil)
+	const total = 3000
+	var records []*kgo.Record
+	for i := range total {
+		partition := int32(min(i%10, 2)) // the last one needs more windows for the same time
+		value := fmt.Append(make([]byte, 100), i%70 == 0 || i%111 == 0)
+		records = append(records, &kgo.Record{Topic: "t", Partition: partition, Value: value, Timestamp: time.UnixMilli(int64(i + 1))})
+	}
+	cl := b.connect(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchMaxBytes(4096))
+	must(t, cl.ProduceSync(t.Context(), records...).FirstErr())
+	for _, backward := range []bool{false, true} {
+		scan := admin.Scan[int64]{
+			Topic:    "t",
+			Ranges:   map[int32]admin.OffsetRange{0: {End: total / 10}, 1: {End: total / 10}, 2: {End: total / 10 * 8}},
+			Backward: backward,
+			Limit:    5,
+			Match: func(r admin.Record) (int64, bool) {
+				return int64(r.Timestamp), bytes.HasSuffix(r.Value, []byte("true"))
+			},
+		}
+		var times []int64
+		var scanned int64
+		for len(scan.Ranges) > 0 {
+			result := admin.ScanRecords(t.Context(), admin.NewClient(cl), scan)
+			times = append(times, result.Matches...)
+			scanned += result.Scanned
+			scan.Ranges = result.Remaining
+		}
+		if backward {
+			slices.Reverse(times)
+		}
+		if len(times) != 70 || !slices.IsSorted(times) || scanned != total {
+			t.Errorf("backward %t: %d records were read, and the matches are at %v", backward, scanned, times)
+		}
 	}
 }

@@ -237,8 +237,10 @@ func registerSchema(ctx context.Context, s *session, req newSchema) (any, error)
 		return nil, s.noSubjectsError()
 	}
 	schema := schemas.Schema{Text: req.Text, Type: req.Type, References: req.References}
-	version, err := schemas.NewClient(s.subjects).Register(ctx, req.Name, schema, false /* normalize */)
-	return map[string]int32{"id": version.ID}, registryError(err)
+	client := schemas.NewClient(s.subjects)
+	existing, _ := client.Find(ctx, req.Name, schema) // Register meets the same error, unless it needs no READ
+	version, err := client.Register(ctx, req.Name, schema, false /* normalize */)
+	return map[string]any{"id": version.ID, "version": version.Number, "isNew": existing == nil}, registryError(err)
 }
 
 type compatibilityChange struct {

@@ -114,8 +114,17 @@ func listQuotas(s *session, r *http.Request) (any, error) {
 	return s.admin.ListQuotas(r.Context(), nil /* filter */, false /* exact */)
 }
 
-func setQuotas(ctx context.Context, s *session, req admin.Quotas) (any, error) {
-	return nil, s.admin.AlterQuotas(ctx, req.Entity, req.Values, nil /* remove */)
+type newQuota struct {
+	Entity     admin.QuotaEntity
+	Key, Value string
+}
+
+func setQuota(ctx context.Context, s *session, req newQuota) (any, error) {
+	value, err := admin.ParseQuotaValue(req.Key, req.Value)
+	if err != nil {
+		return nil, err
+	}
+	return nil, s.admin.AlterQuotas(ctx, req.Entity, map[string]float64{req.Key: value}, nil /* remove */)
 }
 
 type quotaKeys struct {

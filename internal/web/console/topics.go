@@ -3,7 +3,9 @@ package console
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net/http"
+	"strconv"
 	"time"
 
 	"github.com/moldau/moldau/internal/client/admin"
@@ -21,8 +23,9 @@ type topicRow struct {
 	admin.TopicSummary
 	admin.TopicUsage
 	ownership.Label
-	Rate *float64 `json:"rate"` // records per second
-	Lag  *int64   `json:"lag"`  // of the group that is furthest behind
+	Rate         *float64 `json:"rate"`            // records per second
+	Lag          *int64   `json:"lag"`             // of the group that is furthest behind
+	IsLowerBound bool     `json:"lagIsLowerBound"` // of Lag
 }
 
 func listTopics(s *session, r *http.Request) (any, error) {
@@ -36,6 +39,7 @@ func listTopics(s *session, r *http.Request) (any, error) {
 	// The brokers report their faulty replicas, which the metadata does not show.
 	replicas := s.admin.ReadReplicaHealth(r.Context(), details)
 	lags := largestLags(latest.Activity)
+	isLowerBound := lacksCommitsIn(latest.Activity)
 	owners := ownership.Find(r.Context(), s.admin, ownership.Query{Topics: details.Names()})
 	rows := make([]topicRow, 0, len(details))
 	for _, d := range details.Sorted() {
@@ -44,6 +48,7 @@ func listTopics(s *session, r *http.Request) (any, error) {
 			TopicUsage:   usage.Usage(d),
 			Label:        owners.Topics[d.Topic].Label(),
 			Lag:          lags[d.Topic],
+			IsLowerBound: isLowerBound[d.Topic],
 		}
 		if row.Owner.Kind != ownership.Cluster { // the console does not sample the rates of those
 			row.Rate = latest.value(produced, d.Topic)
@@ -67,16 +72,27 @@ func describeTopic(s *session, r *http.Request) (any, error) {
 	// The configs are sent in their own part, with their documentation.
 	topic.Configs = nil
 	tiers, _ := tieradmin.Statuses(r.Context(), s.admin, name) // the page is useful without them
-	summary := admin.SummarizeTopic(details[name], s.admin.ReadReplicaHealth(r.Context(), details))
+	replicas := s.admin.ReadReplicaHealth(r.Context(), details)
 	owners := ownership.Find(r.Context(), s.admin, ownership.Query{Topics: []string{name}})
 	return map[string]any{
 		"topic":    topic,
 		"label":    owners.Topics[name].Label(),
-		"summary":  summary,
+		"summary":  admin.SummarizeTopic(details[name], replicas),
+		"adding":   replicas.Adding(name),
 		"configs":  configs,
 		"tiers":    tiers,
 		"refusals": s.admin.TopicRefusals(r.Context(), details[name]),
 	}, nil
+}
+
+// countRecords takes the browser's offset from UTC in minutes, and reads tiered storage only on request.
+func countRecords(s *session, r *http.Request) (any, error) {
+	zone, _ := strconv.Atoi(r.FormValue("zone"))
+	return s.admin.CountOverTime(r.Context(), admin.CountQuery{
+		Topic:   r.FormValue("name"),
+		Until:   time.Now().In(time.FixedZone("", zone%(24*60)*60)),
+		IsLocal: r.FormValue("tiered") == "",
+	})
 }
 
 // listTopicGroups returns the groups that have committed offsets in a topic, with their lag in it.
@@ -150,6 +166,7 @@ func listDeletedTopics(s *session, r *http.Request) (any, error) {
 }
 
 type deletedTopic struct {
+	consent
 	Name string
 	ID   string // of the undelete.Deletion
 }
@@ -157,7 +174,15 @@ type deletedTopic struct {
 // undeleteTopic restores a topic as `moldau topic undelete` does without flags. It returns a sentence for
 // each part of the topic that is missing or was aborted.
 func undeleteTopic(ctx context.Context, s *session, req deletedTopic) (any, error) {
-	restored, err := undelete.Restore(ctx, s.admin, []string{req.Name}, undelete.Options{ID: req.ID})
+	options := undelete.Options{ID: req.ID}
+	restored, err := undelete.Restore(ctx, s.admin, []string{req.Name}, options)
+	if errors.Is(err, undelete.ErrMayBeMissing) {
+		if err := req.require([]string{err.Error()}); err != nil {
+			return nil, err
+		}
+		options.AllowMissing = true
+		restored, err = undelete.Restore(ctx, s.admin, []string{req.Name}, options)
+	}
 	if len(restored) == 0 {
 		return nil, err
 	}

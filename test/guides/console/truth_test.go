@@ -1,6 +1,8 @@
 package console
 
 import (
+	"context"
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -11,9 +13,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sr"
 
+	"github.com/moldau/moldau/test/support/freeport"
 	"github.com/moldau/moldau/test/support/subject"
 )
 
@@ -151,7 +155,7 @@ func TestDownloadIsInTheOrderOfOffsets(t *testing.T) {
 
 func TestResendChangesOnlyWhatItShows(t *testing.T) {
 	skipInSample(t)
-	registryAddress := subject.Address(t)
+	registryAddress := freeAddress(t)
 	node := subject.StartNode(t, "moldau.schema.registry.listener="+registryAddress)
 	registry, err := sr.NewClient(sr.URLs("http://" + registryAddress))
 	must(t, err)
@@ -190,4 +194,136 @@ func TestResendChangesOnlyWhatItShows(t *testing.T) {
 	b.fill("value", "one\nthree")
 	b.click("Produce")
 	expectLast("texts", "one\r\nthree")
+}
+
+func freeAddress(t *testing.T) string {
+	ports, err := freeport.Reserve(1)
+	must(t, err)
+	return fmt.Sprint("127.0.0.1:", ports[0])
+}
+
+func TestHangingRegistryIsReported(t *testing.T) {
+	skipInSample(t)
+	registry := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { hang(w, r, nil) }))
+	t.Cleanup(func() {
+		registry.CloseClientConnections()
+		registry.Close()
+	})
+	node := subject.StartNode(t, "moldau.console.schema.registry.url="+registry.URL)
+	cl := connect(t, node.Address)
+	cl.createTopic("orders", 1, 1)
+	cl.produce(orders(1)...)
+	b := openTab(t, "http://"+node.HTTP)
+	b.visit("/topic?name=orders", "1 record")
+	b.click("Produce record")
+	b.see("Cannot tell whether the topic has a schema")
+}
+
+func TestLagWithoutACommitIsALowerBound(t *testing.T) {
+	skipInSample(t)
+	node := subject.StartNode(t, "group.initial.rebalance.delay.ms=0")
+	cl := connect(t, node.Address, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	cl.createTopic("orders", 2, 1)
+	cl.produce(&kgo.Record{Topic: "orders", Partition: 0}, &kgo.Record{Topic: "orders", Partition: 1})
+	var offsets kadm.Offsets
+	offsets.AddOffset("orders", 0, 1, -1)
+	must(t, cl.admin.CommitAllOffsets(t.Context(), "billing", offsets))
+	consumer := connect(t, node.Address, kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders", "ordres"),
+		kgo.DisableAutoCommit())
+	background(t, func(ctx context.Context) {
+		for ctx.Err() == nil {
+			consumer.PollFetches(ctx)
+		}
+	})
+	b := openTab(t, "http://"+node.HTTP)
+	b.visit("/groups", "billing Stable classic orders at least 0")
+	b.visit("/topics", "at least 0")
+	b.visit("/group?name=billing", "Lag at least 0", "Records at least 0", "topics that do not exist", "ordres")
+	b.visit("/metrics", `moldau_group_uncommitted_partition{consumergroup="billing",topic="orders",partition="1"} 1`)
+}
+
+func TestPagesLeadToAnOpenTransaction(t *testing.T) {
+	skipInSample(t)
+	node := subject.StartNode(t)
+	cl := connect(t, node.Address, kgo.TransactionalID("checkout-1"), kgo.TransactionTimeout(10*time.Minute))
+	cl.createTopic("orders", 1, 1)
+	for _, outcome := range []kgo.TransactionEndTry{kgo.TryCommit, kgo.TryAbort} {
+		must(t, cl.BeginTransaction())
+		cl.produce(orders(1)...)
+		must(t, cl.EndTransaction(t.Context(), outcome))
+	}
+	must(t, cl.BeginTransaction())
+	cl.produce(orders(1)...)
+	b := openTab(t, "http://"+node.HTTP)
+	b.visit("/topic?name=orders&uncommitted=on", "3 records", "Not yet visible 0 4", "Aborted 0 2")
+	b.awaitCount(".record .badge", 2)
+	b.see("wait for a transaction", "in partition 0 of orders")
+	b.click("checkout-1")
+	b.see("Open transactions", "orders 0")
+}
+
+func TestTimelineOpensTheRecordsOfABar(t *testing.T) {
+	skipInSample(t)
+	node := subject.StartNode(t)
+	cl := connect(t, node.Address)
+	cl.createTopic("orders", 1, 1)
+	for _, hours := range []time.Duration{20, 10, 10} {
+		cl.produce(&kgo.Record{Topic: "orders", Timestamp: time.Now().Add(-hours * time.Hour)})
+	}
+	b := openTab(t, "http://"+node.HTTP)
+	b.visit("/topic?name=orders", "Records over time", "An estimate, per 1 h", "3 records")
+	b.inspect("timeline")
+	b.clickOn(`.bars a[title^="About 2 records"]`, "")
+	b.awaitCount(".record", 2)
+}
+
+func TestFormsSayWhatHasHappened(t *testing.T) {
+	skipInSample(t)
+	node := subject.StartNode(t, "moldau.schema.registry.listener="+freeAddress(t))
+	b := openTab(t, "http://"+node.HTTP)
+	register := func(name, text, references, outcome string) {
+		t.Helper()
+		b.visit("/schemas")
+		b.click("Register schema")
+		b.fill("name", name, "type", "PROTOBUF", "text", `syntax = "proto3"; `+text, "references", references)
+		b.click("Register")
+		b.see(outcome)
+	}
+	register("money", "message Money { int32 cents = 1; }", "", "Registered schema 1")
+	register("money", "message Money { int32 cents = 1; }", "", "This is already version 1")
+	register("orders-value", `import "money.proto"; message A {} message B { Money total = 1; }`,
+		"money.proto=money:latest", "Registered schema 2")
+
+	b.visit("/topics")
+	b.click("Create topic")
+	b.fill("name", "orders", "partitions", "99999999999", "time", "2d")
+	b.click("Create")
+	b.see("The value for partitions is too large")
+	b.fill("partitions", "1")
+	b.click("Create")
+	b.see("Retention 2 d")
+	b.click("Produce record")
+	b.fill("value", `{"total":{"cents":5}}`, "valueMessage", "B")
+	b.click("Produce")
+	b.see("Wrote offset 0", `{"total":{"cents":5}}`)
+
+	b.visit("/quotas")
+	b.click("Set quota")
+	b.fill("type", "both", "name", "alice", "client", "app", "value", "1MiB")
+	b.click("Set")
+	b.see("client-id app", "user alice", "1,048,576")
+}
+
+func TestFailedLogoutSaysSo(t *testing.T) {
+	skipInSample(t)
+	proxy := startFaultyProxy(t, subject.StartNode(t))
+	proxy.fault.Store(&fault{path: "/session", handle: func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
+		w.Header().Set("Content-Type", "application/json")
+		_, _ = io.WriteString(w, `{"loggedIn":true,"user":"alice"}`)
+	}})
+	b := openTab(t, proxy.url)
+	b.visit("/topics", "alice")
+	proxy.fault.Store(&fault{path: "/logout", handle: failWith502})
+	b.click("Log out")
+	b.see("You are still logged in")
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moldau/moldau/internal/connector"
 	"github.com/moldau/moldau/internal/connector/postgres"
 	"github.com/moldau/moldau/internal/schemaformat"
 )

@@ -5,12 +5,14 @@ import (
 	"testing"
 
 	"github.com/moldau/moldau/internal/connector"
+	"github.com/moldau/moldau/internal/connector/postgres"
 )
 
 func TestDroppedPartitionsHideNoMigration(t *testing.T) {
 	t.Parallel()
 	const dropped, renamed = "the partition p1 " + causeDropped, "the column a was renamed to b"
-	s := &session{Source: &Source{Runner: &connector.Runner{Log: slog.New(slog.DiscardHandler)}}}
+	runner := &postgres.Runner{Runner: &connector.Runner{Log: slog.New(slog.DiscardHandler)}}
+	s := &session{inspection: &inspection{Source: &Source{Runner: runner}}}
 	events := &table{Phase: phaseStreaming, current: new(definition)}
 	expect := func(warning string, isOutdated bool) {
 		t.Helper()

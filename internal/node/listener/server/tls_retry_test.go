@@ -17,7 +17,7 @@ func TestHelloRetryRequestWithOnlySomeSuitesListed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	restricted.Server().CurvePreferences = []tls.CurveID{tls.CurveP384}
+	restricted.Server().CurvePreferences = []tls.CurveID{tls.CurveP521}
 	l.TLS = func() *tlsconfig.Context { return restricted }
 	nc := tls.Client(listenOverTCP(t, l, routes{}, nil).dial(), client)
 	if err := nc.Handshake(); err != nil {

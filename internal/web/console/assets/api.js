@@ -9,7 +9,7 @@ export const post = (path, body = {}) =>
 
 // harmlessPosts can be repeated without an effect on the cluster.
 const harmlessPosts = ['topic/records', 'group/preview', 'login', 'logout', 'sso-begin', 'sso-finish'];
-const timeoutMs = 25000; // more than requestTimeout of routes.go
+export const timeoutMs = 25000; // more than requestTimeout of routes.go
 
 // sessionNotFound returns the error for a browser that is not logged in right after a successful login.
 export function sessionNotFound() {

@@ -1,14 +1,16 @@
 // Streams applications. The server lays out the topology, and this file draws it.
 import { get } from './api.js';
 import { charts } from './chart.js';
-import { bytes, capitalize, compact, duration, groupLink, h, link, number, svg, time, topicLink, url } from './dom.js';
-import { lagColumns, memberColumns, totalLag } from './groups.js';
-import { badge, card, errorNotice, notice, numeric, slot, stateBadge, stats, table } from './widgets.js';
+import { bytes, compact, duration, groupLink, h, link, number, svg, time, topicLink, url } from './dom.js';
+import { lagColumn, lagColumns, memberColumns, totalLag } from './groups.js';
+import { asSentence, badge, card, errorNotice, notice, numeric, slot, stateBadge, stats, table } from './widgets.js';
 
 const library = (a) => ({ moldau: 'Moldau streams', kafka: 'Kafka Streams' })[a.library] ?? '–';
 
-function applicationBadge(state, failed, stuck) {
+function applicationBadge(state, failed, stuck, timedOut) {
   if (failed) return badge('Failed', 'bad');
+  if (timedOut) return badge('Timed out', 'bad');
+  if (state === 'Empty') return badge('Stopped');
   return stuck ? badge('Stuck', 'bad') : stateBadge(state);
 }
 
@@ -22,7 +24,7 @@ function stopNotice(stop) {
   if (!stop) return null;
   const tone = { error: 'bad', timeout: 'warn' }[stop.kind] ?? 'info';
   const title = ['Stopped at ', time(stop.time), ` (instance ${stop.instance})`];
-  return notice(tone, title, h('p', capitalize(stop.reason)));
+  return notice(tone, title, h('p', asSentence(stop.reason)));
 }
 
 export function applicationsPage(page) {
@@ -31,10 +33,10 @@ export function applicationsPage(page) {
     none: ['No streams applications', 'Applications of Moldau streams and of Kafka Streams appear here.'],
     columns: [
       { name: 'Application', value: (a) => a.name, cell: (a) => link('application', { name: a.name }, a.name) },
-      { name: 'State', value: (a) => a.state, cell: (a) => applicationBadge(a.state, a.failed, a.stuck) },
+      { name: 'State', value: (a) => a.state, cell: (a) => applicationBadge(a.state, a.failed, a.stuck, a.timedOut) },
       { name: 'Library', value: library },
       numeric('Internal topics', (a) => a.internalTopics),
-      numeric('Lag', (a) => a.lag),
+      lagColumn('Lag'),
     ],
   });
   page.setHeader({ title: 'Streams applications' });
@@ -97,7 +99,7 @@ export function applicationPage(page) {
     columns: [
       { name: 'Time', value: (s) => s.time, cell: (s) => time(s.time) },
       { name: 'Instance', value: (s) => s.instance },
-      { name: 'Reason', value: (s) => capitalize(s.reason) },
+      { name: 'Reason', value: (s) => asSentence(s.reason) },
     ],
   });
   page.setHeader({ title: name, parent: ['applications', 'Streams applications'], status });
@@ -116,7 +118,8 @@ export function applicationPage(page) {
   );
   page.poll(async () => {
     const { application, lag, graph: layout } = await get('application', { name });
-    status.update(application.state, application.stopped?.kind === 'error', Boolean(application.stuckTasks));
+    const stop = application.stopped?.kind;
+    status.update(application.state, stop === 'error', Boolean(application.stuckTasks), stop === 'timeout');
     stuck.update(application.stuckTasks);
     stopped.update(application.stopped);
     stops.update([application.stopped ?? [], application.earlierStops ?? []].flat());

@@ -15,6 +15,7 @@ import {
   notice,
   numeric,
   select,
+  showNotes,
   slot,
   stats,
   table,
@@ -185,8 +186,10 @@ function editDialog(id, entry) {
     async submit(values) {
       if (entry.sensitive && !values.value && !values.reset) throw new Error('enter the new value');
       const name = values.scope === 'broker' ? id : '';
-      await post('broker/config', { name, key, value: values.reset ? null : values.value, accepted: values.accepted });
-      return `Saved ${key}`;
+      const value = values.reset ? null : values.value;
+      const notes = await post('broker/config', { name, key, value, accepted: values.accepted });
+      showNotes(`The change of ${key} does not apply everywhere`, notes);
+      return !notes?.length && `Saved ${key}`;
     },
   });
 }

@@ -1,5 +1,5 @@
 // Charts. The server draws them, and this file adds the legend and the tooltip.
-import { headers } from './api.js';
+import { headers, timeoutMs } from './api.js';
 import { byteRate, compact, fill, h, latency, number, rate, setParams, time, url } from './dom.js';
 import { select } from './widgets.js';
 
@@ -51,7 +51,7 @@ function chart(page, kind, name, range) {
     tooltip,
   );
   const values = (at) =>
-    series.map((label, i) => h('span', h(`i.series-${i}`), label, ' ', h('b', format(data.series[i].at(at)))));
+    series.map((label, i) => h('span', h(`i.series-${i}`), label, ' ', data.isLowerBound && 'at least ', h('b', format(data.series[i].at(at)))));
   let data;
 
   function hover(event) {
@@ -73,6 +73,7 @@ function chart(page, kind, name, range) {
     const drawn = await loadImage({ kind, name, width: plot.clientWidth, zone, minutes: range.value });
     if (!drawn) return; // the page's other requests report the cause
     data = JSON.parse(drawn.querySelector('metadata').textContent);
+    data.isLowerBound = !!drawn.querySelector('metadata.lower-bound');
     drawn.setAttribute('role', 'img');
     drawn.setAttribute('aria-label', title);
     fill(image, drawn, data.times.length < 3 && h('span.collecting', 'Collecting samples…'));
@@ -90,6 +91,7 @@ function loadImage(params) {
     const request = new XMLHttpRequest();
     request.open('GET', url('api/chart', params));
     for (const header of Object.entries(headers)) request.setRequestHeader(...header);
+    request.timeout = timeoutMs;
     request.onloadend = () => resolve(request.status === 200 && request.responseXML?.documentElement);
     request.send();
   });

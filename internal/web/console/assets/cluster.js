@@ -2,9 +2,10 @@
 import { get, post } from './api.js';
 import { charts } from './chart.js';
 import { bytes, capitalize, groupLink, h, link, number, plural, sum, topicLink } from './dom.js';
-import { lagCell, topicList } from './groups.js';
+import { lagColumn, topicList } from './groups.js';
 import { createTopicDialog } from './topic_forms.js';
 import {
+  asSentence,
   badge,
   bulletList,
   button,
@@ -29,7 +30,7 @@ const conditions = {
 export function overviewPage(page) {
   const health = slot((part, counts) =>
     page.may.describeCluster
-      ? [healthNotice(part, counts), warningsNotice(part.value?.warnings)]
+      ? [healthNotice(part, counts), warningsNotice(part.value?.warnings), notesNotice(part.value?.notes)]
       : notice(
           'info',
           'You see only your part of the cluster',
@@ -125,7 +126,7 @@ function problemTable() {
       { name: 'Topic', value: (p) => p.topic, cell: (p) => topicLink(p.topic) },
       numeric('Partition', (p) => p.partition),
       { name: 'Condition', value: (p) => p.condition, cell: (p) => badge(...conditions[p.condition]) },
-      { name: 'Cause', value: (p) => capitalize(p.cause) },
+      { name: 'Cause', value: (p) => asSentence(p.cause) },
     ],
   });
 }
@@ -138,15 +139,19 @@ function laggingGroupTable() {
     columns: [
       { name: 'Group', cell: (g) => groupLink(g.name) },
       { name: 'Topics', cell: (g) => topicList(g.topics) },
-      { name: 'Lag', numeric: true, cell: (g) => lagCell(g.lag, g) },
+      lagColumn('Lag'),
     ],
   });
 }
 
 function healthNotice({ value, error }, counts) {
-  if (error) return notice('warn', 'The health of the cluster is unknown', h('p', capitalize(error.message)));
-  if (value.healthy)
-    return notice('good', 'The cluster is healthy', h('p', 'All brokers respond, and every replica is in sync.'));
+  if (error) return notice('warn', 'The health of the cluster is unknown', h('p', asSentence(error.message)));
+  if (value.healthy) {
+    const text = value.mayLackTopics
+      ? 'All brokers respond. Only the topics that you may describe were checked.'
+      : 'All brokers respond, and every replica is in sync.';
+    return notice('good', 'The cluster is healthy', h('p', text));
+  }
   const partitions = Object.entries(conditions)
     .filter(([key]) => counts[key])
     .map(([key, [label, , effect]]) => `${label}: ${plural(counts[key], 'partition')} (${effect})`);
@@ -161,6 +166,8 @@ function healthNotice({ value, error }, counts) {
 function warningsNotice(warnings) {
   return warnings?.length > 0 && notice('warn', 'Brokers report warnings', bulletList(warnings));
 }
+
+const notesNotice = (notes) => notes?.length > 0 && notice('info', 'Notes', bulletList(notes));
 
 function reassignmentTable(page) {
   const cancel = () =>

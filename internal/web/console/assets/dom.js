@@ -87,6 +87,7 @@ const integers = new Intl.NumberFormat('en-US', { maximumFractionDigits: 0 });
 const compacts = new Intl.NumberFormat('en-US', { notation: 'compact', maximumFractionDigits: 1 });
 
 export const number = (n) => (n == null ? unknown : integers.format(n));
+export const atLeast = (n, isLowerBound) => (isLowerBound && n != null ? `at least ${number(n)}` : number(n));
 export const compact = (n) => (n == null ? unknown : compacts.format(n));
 export const byteRate = (n) => (n == null ? unknown : `${bytes(n)}/s`);
 export const plural = (n, noun) => `${number(n)} ${noun}${n === 1 ? '' : 's'}`;

@@ -1,11 +1,12 @@
-// Consumer groups and transactions.
+// Consumer groups.
 import { get, post } from './api.js';
 import { charts } from './chart.js';
-import { difference, duration, groupLink, h, link, number, plural, time, topicLink, url } from './dom.js';
+import { atLeast, difference, duration, groupLink, h, link, number, plural, time, topicLink, url } from './dom.js';
 import { positionFields } from './records.js';
+import { oldTransactions } from './transactions.js';
 import {
-  actions,
   badge,
+  bulletList,
   button,
   confirm,
   dialog,
@@ -41,7 +42,7 @@ export function groupsPage(page) {
       { name: 'State', value: (g) => g.state, cell: (g) => stateBadge(g.state) },
       { name: 'Protocol', value: (g) => g.type },
       { name: 'Topics', value: (g) => g.topics?.join(' '), cell: (g) => topicList(g.topics ?? []) },
-      { ...numeric('Lag', (g) => g.lag), cell: (g) => lagCell(g.lag, g) },
+      lagColumn('Lag'),
     ],
   });
   page.setHeader({ title: 'Consumer groups' });
@@ -53,7 +54,8 @@ export function groupsPage(page) {
 }
 
 // lagCell shows the records that are waiting, and any that were deleted before they were read.
-export const lagCell = (waiting, row) => [deletedUnread(row), number(waiting)];
+const lagCell = (waiting, row) => [deletedUnread(row), atLeast(waiting, row.lagIsLowerBound)];
+export const lagColumn = (name) => ({ ...numeric(name, (r) => r.lag), cell: (r) => lagCell(r.lag, r), isMain: true });
 const deletedUnread = ({ deletedUnreadRecords: n }) => n > 0 && [badge(`${number(n)} deleted unread`, 'bad'), ' '];
 
 export const lagColumns = [
@@ -63,6 +65,7 @@ export const lagColumns = [
   numeric('End offset', (p) => p.endOffset),
   {
     ...numeric('Lag', (p) => p.lagRecords),
+    isMain: true,
     cell: (p) => (p.offset > (p.endOffset ?? Infinity) ? badge('Beyond the end', 'bad') : lagCell(p.lagRecords, p)),
   },
   numeric('Time behind', (p) => p.lagSeconds, duration),
@@ -72,7 +75,7 @@ export const lagColumns = [
 export function totalLag({ lagRecords, deletedUnreadRecords, partitions }) {
   if (!partitions?.some((p) => p.lagRecords != null)) return number(null);
   const isComplete = partitions.every((p) => p.lagRecords != null || p.endOffset === 0);
-  const waiting = `${isComplete ? '' : '≥ '}${number(lagRecords)}`;
+  const waiting = atLeast(lagRecords, !isComplete);
   return deletedUnreadRecords > 0 ? `${waiting} (${number(deletedUnreadRecords)} deleted unread)` : waiting;
 }
 
@@ -119,7 +122,13 @@ export function groupPage(page) {
     status,
     actions: [page.may.resetOffsets && resetButton, page.may.deleteGroup && button('Delete group', remove, 'danger')],
   });
+  const missing = slot(
+    (topics) => topics?.length > 0 && notice('warn', 'The group subscribes to topics that do not exist', bulletList(topics.map((t) => `“${t}”`))),
+  );
+  const blockers = oldTransactions(page);
   page.show(
+    missing,
+    blockers,
     totals,
     page.tabs(
       ['lag', 'Lag', () => [charts(page, name, 'lag'), partitions]],
@@ -130,6 +139,8 @@ export function groupPage(page) {
   page.poll(async () => {
     group = await get('group', { name });
     resetButton.disabled = false;
+    missing.update(group.missingTopics);
+    blockers.setTopics(distinctTopics(group.partitions));
     const consumers = new Map(group.members?.map((m) => [m.id, m.instanceId || m.clientId]));
     status.update(group.state);
     totals.update(consumers.size, totalLag(group), group.type, group.protocol, group.coordinator);
@@ -234,7 +245,7 @@ function previewDialog(name, { changes, warning }) {
       numeric('Partition', (c) => c.partition),
       numeric('Current', (c) => c.before),
       numeric('New', (c) => c.after),
-      { name: 'Effect', cell: effect },
+      { name: 'Effect', cell: effect, isMain: true },
     ],
   });
   list.update(changes);
@@ -243,8 +254,11 @@ function previewDialog(name, { changes, warning }) {
     action: 'Apply',
     danger: true,
     content: [warning && warningNotice(warning), list],
-    submit: () =>
-      post('group/reset', { name, changes }).then(() => `Reset the offsets of ${plural(changes.length, 'partition')}`),
+    async submit() {
+      await post('group/reset', { name, changes });
+      const moved = changes.filter((c) => c.after !== c.before).length;
+      return moved ? `Reset the offsets of ${plural(moved, 'partition')}` : 'No offset has changed';
+    },
   });
 }
 
@@ -253,39 +267,4 @@ function queueEffect(before, after, unfinished) {
   const dropped = `Drops those of ${plural(unfinished, 'unfinished job')} that are before ${number(after)}`;
   const repeated = after < before ? `${number(difference(before, after))} finished ones, and ` : '';
   return `${dropped}. Runs ${repeated}all later jobs again.`;
-}
-
-export function transactionsPage(page) {
-  const abort = (t) =>
-    confirm({
-      title: 'Abort transaction?',
-      action: 'Abort transaction',
-      text: ['The open transaction of ', h('code', t.id), ' is aborted, and its producer is fenced.'],
-      submit: () =>
-        post('transaction/abort', { name: t.id, started: t.started }).then(() => `Aborted the transaction of ${t.id}`),
-    });
-  const list = table({
-    filter: 'Filter transactions',
-    none: ['No open transactions', 'A transaction is listed from its first write until it commits or aborts.'],
-    columns: [
-      { name: 'Transactional ID', value: (t) => t.id },
-      { name: 'State', value: (t) => t.state, cell: (t) => badge(t.state, 'info') },
-      {
-        name: 'Topics',
-        value: (t) => distinctTopics(t.partitions).join(' '),
-        cell: (t) => topicList(distinctTopics(t.partitions)),
-      },
-      numeric('Partitions', (t) => t.partitions.length),
-      numeric('Producer ID', (t) => t.producer, String),
-      numeric('Open for', (t) => t.age, duration),
-      numeric('Timeout', (t) => t.timeoutSeconds, duration),
-      !page.session.readOnly && actions((t) => t.mayAbort && button('Abort', () => abort(t), 'danger')),
-    ],
-  });
-  page.setHeader({ title: 'Open transactions' });
-  page.show(list);
-  page.pollList(
-    () => get('transactions'),
-    (rows) => list.update(rows.map((t) => ({ ...t, age: Math.max(Date.now() - new Date(t.started), 0) / 1000 }))),
-  );
 }

@@ -7,7 +7,7 @@ import { clientPage, clientsPage } from './clients.js';
 import { brokersPage, overviewPage } from './cluster.js';
 import { connectorsPage } from './connectors.js';
 import { fill, h, icon, link } from './dom.js';
-import { groupPage, groupsPage, transactionsPage } from './groups.js';
+import { groupPage, groupsPage } from './groups.js';
 import { mirrorsPage } from './mirrors.js';
 import { Page } from './page.js';
 import { queuePage, queuesPage } from './queues.js';
@@ -16,6 +16,7 @@ import { quotasPage, usersPage } from './security.js';
 import { beginSingleSignOn, finishSingleSignOn, providerLogoutNotice, singleSignOnButton } from './sso.js';
 import { restoreTheme, themeSelect } from './theme.js';
 import { topicPage, topicsPage } from './topics.js';
+import { transactionsPage } from './transactions.js';
 import { badge, button, errorNotice, field, form, input, notice, select } from './widgets.js';
 
 // Each path is also listed in routes.go.
@@ -202,7 +203,7 @@ function ownGroups() {
   return h('details.own-groups', { ontoggle: load }, h('summary', 'Your groups'), list);
 }
 
-function sidebar(navigation) {
+function sidebar(skip, navigation) {
   const logOut = async () => {
     closePage(); // its requests would report that the session has ended
     try {
@@ -215,6 +216,7 @@ function sidebar(navigation) {
   };
   return h(
     'aside',
+    skip,
     brand(),
     session.readOnly && badge('Read-only', 'warn'),
     navigation,
@@ -235,7 +237,8 @@ async function showPage() {
   page?.close();
   const opened = new Page(session, path, navigate);
   page = opened;
-  fill(document.body, sidebar(navigation), opened.element);
+  const skip = button('Skip to the content', () => opened.element.focus(), 'skip');
+  fill(document.body, sidebar(skip, navigation), opened.element);
   // If this request fails, so do those of the page, which shows the cause.
   const offered = await opened.waitFor(get('permissions', { name: opened.params.name })).catch(() => may);
   if (page !== opened) return;

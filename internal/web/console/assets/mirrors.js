@@ -1,6 +1,6 @@
 // The topics that mirrors copy from other clusters, with their lag and their problems.
 import { get } from './api.js';
-import { duration, fill, h, number, time, topicLink } from './dom.js';
+import { atLeast, duration, fill, h, number, time, topicLink } from './dom.js';
 import { badge, bulletList, notice, numeric, table } from './widgets.js';
 
 const tones = { stopped: 'bad', promoted: 'good' };
@@ -50,6 +50,11 @@ function snapshotNotice({ name, snapshot, topics }) {
   return notice(problem ? 'warn' : 'good', `Mirror ${name} can fail over to the snapshot of ${time(takenAt)}`, cause);
 }
 
+const lagOf = (topic) => (topic.lagUnknown && !topic.lagRecords ? null : topic.lagRecords);
+
+const idleNotice = ({ name, topics }) =>
+  topics.length === 0 && notice('warn', `Mirror ${name} copies no topic`, h('p', 'No topic of its source matches it.'));
+
 export function mirrorsPage(page) {
   const notices = h('div');
   const list = table({
@@ -59,7 +64,7 @@ export function mirrorsPage(page) {
       { name: 'Topic', value: (t) => t.name, cell: (t) => topicLink(t.name) },
       { name: 'Mirror', value: (t) => t.mirror },
       { name: 'State', value: stateOf, cell: (t) => badge(stateOf(t), tones[stateOf(t)] ?? 'info') },
-      numeric('Lag', (t) => (t.lagUnknown && !t.lagRecords ? null : t.lagRecords)),
+      { ...numeric('Lag', lagOf), cell: (t) => atLeast(lagOf(t), t.lagUnknown), isMain: true },
       numeric('Behind', (t) => t.lagSeconds, duration),
     ],
   });
@@ -67,7 +72,8 @@ export function mirrorsPage(page) {
   page.show(notices, list);
   page.poll(async () => {
     const mirrors = await get('mirrors');
-    fill(notices, mirrors.map(problemNotice), mirrors.map(snapshotNotice), mirrors.map(differenceNotice));
+    const kinds = [problemNotice, idleNotice, snapshotNotice, differenceNotice];
+    fill(notices, kinds.map((kind) => mirrors.map(kind)));
     list.update(mirrors.flatMap((m) => m.topics.map((t) => ({ ...t, mirror: m.name }))));
   });
 }

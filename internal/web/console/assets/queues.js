@@ -1,6 +1,6 @@
 // Queues: share groups with their dead letters.
 import { get, post } from './api.js';
-import { duration, h, link, number, plural, topicLink } from './dom.js';
+import { atLeast, duration, h, link, number, plural, topicLink } from './dom.js';
 import { topicList } from './groups.js';
 import { recordBrowser } from './records.js';
 import {
@@ -22,8 +22,8 @@ import {
 } from './widgets.js';
 
 // total formats a sum over the partitions, some of which may be missing.
-const total = (queue, key) => `${queue.partial ? '≥ ' : ''}${number(queue[key])}`;
-const dead = ({ dead }) => `${dead?.upperBound ? '≤ ' : ''}${number(dead?.records)}`;
+const total = (queue, key) => atLeast(queue[key], queue.partial);
+const dead = ({ dead }) => `${dead?.upperBound ? 'at most ' : ''}${number(dead?.records)}`;
 const counts = [
   ['Ready', 'ready'],
   ['In flight', 'inFlight'],
@@ -129,8 +129,11 @@ export function queuePage(page) {
       ['configs', 'Configuration', () => configs],
     ),
   );
+  let deadBefore;
   page.poll(async () => {
     const queue = await get('queue', { name });
+    if (deadBefore !== undefined && deadBefore !== queue.dead?.records) dispatchEvent(new Event('deadletters'));
+    deadBefore = queue.dead?.records;
     status.update(queue.paused ? 'Paused' : queue.members + queue.inFlight === 0 && 'No consumers');
     redriveButton.hidden = !queue.deadLetterTopic;
     problems.update(queue.problems);
@@ -179,7 +182,7 @@ function redriveDialog(name) {
   });
 }
 
-const handled = (r) => r.redriven + r.republished + r.skipped + r.refused;
+const handled = (r) => r.redriven + r.republished + r.skipped + r.refused + (r.blocked ?? 0);
 
 function summary(r, redriven, republished, skipped) {
   return [
@@ -225,7 +228,8 @@ function confirmRedrive(query, preview) {
         notice(
           'warn',
           `The original is gone for ${plural(preview.refused, 'record')}`,
-          h('p', 'The redrive stops at the first of them.'),
+          h('p', `The redrive stops at the first of them, and does not reach ${plural(preview.blocked ?? 0, 'other record')}.`),
+          h('p', 'To go on, cancel and choose to republish or to skip such records.'),
         ),
       h('p', muted('The console works for ten seconds at a time. For more, repeat this or use moldau queue redrive.')),
     ],

@@ -2,6 +2,7 @@
 import { post } from './api.js';
 import { bytes, capitalize, h, link, plural } from './dom.js';
 import {
+  asSentence,
   badge,
   button,
   checkbox,
@@ -76,6 +77,7 @@ export function recordDetails(page, query, record, { isFull, toggleColumn }) {
   const paths = toggleColumn ? fieldPaths(record.value) : [];
   const element = h(
     'div',
+    record.origin && originDetails(record.origin),
     fieldDetails(page, query, 'key', record.key),
     fieldDetails(page, query, 'value', record.value),
     paths.length > 0 &&
@@ -115,6 +117,13 @@ export function recordDetails(page, query, record, { isFull, toggleColumn }) {
   return element;
 }
 
+// originDetails leads from a dead letter to its error. An acknowledgement cannot tell that to the broker.
+function originDetails({ topic, partition, offset, invalidDelay }) {
+  if (invalidDelay) return h('p', 'Its header moldau.delay.ms is malformed, or exceeds 15 minutes.');
+  const words = `offset ${offset} of ${topic}-${partition} `;
+  return h('p', 'Only the worker knows the error. With moldau queue work, search its log for ', h('code', words), copyButton(words));
+}
+
 // fieldPaths returns the expressions for the first members of a JSON value and of the objects in it.
 function fieldPaths(f) {
   const isObject = (value) => value !== null && typeof value === 'object' && !Array.isArray(value);
@@ -148,7 +157,7 @@ function fieldDetails(page, query, part, f) {
       muted(f.format, schema, f.message && ` · ${f.message}`, ` · ${bytes(f.bytes)}`),
       !f.truncated && copyButton(f.text),
     ),
-    f.note && h('p.muted', capitalize(f.note)),
+    f.note && h('p.muted', asSentence(f.note)),
     h('pre', { tabindex: 0 }, formatContent(f)),
   ];
 }
@@ -211,6 +220,7 @@ function partFields(part, control, original, subject) {
   // A control has only LF, or no line endings at all.
   const hasOnlyCRLF = original?.text.includes('\r\n') && !/[\r\n]/.test(original.text.replaceAll('\r\n', ''));
   const restore = (text) => (hasOnlyCRLF ? text.replaceAll('\n', '\r\n') : text);
+  const message = input(`${part}Message`, { placeholder: 'The first one' });
   const read = () => {
     const isEdit = isResent && format.value === initial.format;
     if (isEdit && control.value === initial.text) return { format: 'original' };
@@ -218,13 +228,19 @@ function partFields(part, control, original, subject) {
     return {
       format: format.value,
       text: restore(control.value),
+      message: format.value === 'registry' ? message.value : '',
       ...(isEdit && { isEdit, schema: original?.schema, message: original?.message }),
     };
   };
   const sideEffect =
     (original && restore(initial.text) !== original.text && 'An edit also changes its line endings.') ||
     (original?.format === 'protobuf' && 'An edit also drops the fields that its schema does not have.');
-  return [field(capitalize(part), control, sideEffect), field(`${capitalize(part)} format`, format), read];
+  const formatFields = h(
+    'div.slot',
+    field(`${capitalize(part)} format`, format),
+    subject?.shown.type === 'PROTOBUF' && field(`${capitalize(part)} message`, message),
+  );
+  return [field(capitalize(part), control, sideEffect), formatFields, read];
 }
 
 // produceDialog writes a new record, which may start as a copy of one in the topic. subjects is the result of

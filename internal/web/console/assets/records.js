@@ -3,6 +3,7 @@ import { post } from './api.js';
 import { difference, fill, h, link, number, plural, setParams, time } from './dom.js';
 import { formatSelect, preview, readFullRecord, recordDetails } from './record.js';
 import {
+  badge,
   bulletList,
   button,
   card,
@@ -121,6 +122,7 @@ export function recordBrowser(page, name, queue) {
   const rows = h('tbody');
   const list = h('div.scroll', { tabindex: 0 }, h('table.records', h('thead', headings), rows));
   const messages = h('div.slot');
+  const failure = h('div.slot'); // beside the button that has caused it
   const footer = h('div.slot');
   const listed = () => [...rows.querySelectorAll('.record')].map((row) => row.record);
   const downloadButton = button('Download', () =>
@@ -140,7 +142,8 @@ export function recordBrowser(page, name, queue) {
     if (view && !controls.reportValidity()) return;
     const params = readParams();
     const from = params.from === 'end' ? null : params.from;
-    if (view) setParams({ ...params, from, tail: tail ? 'on' : null }, 'pushState');
+    const all = allPartitions && !tail ? 'on' : null;
+    if (view) setParams({ ...params, from, tail: tail ? 'on' : null, all }, 'pushState');
     const query = buildQuery(name, queue, { ...params, from: tail ? 'end' : params.from });
     const paused = view?.tail && !tail && JSON.stringify(query) === JSON.stringify(view.query);
     tailButton.ariaPressed = String(tail);
@@ -154,6 +157,7 @@ export function recordBrowser(page, name, queue) {
     fill(headings, headingCells(query));
     fill(rows);
     fill(messages);
+    fill(failure);
     fill(footer, h('div.loading'));
     load(view, {});
   }
@@ -166,8 +170,8 @@ export function recordBrowser(page, name, queue) {
     own.loading = false;
     if (own !== view || (cursor.after && !own.tail)) return;
     if (result.error) {
-      fill(messages, errorNotice(result.error));
-      if (list.hidden) fill(footer);
+      fill(cursor.remaining ? failure : messages, errorNotice(result.error));
+      if (list.hidden && !cursor.remaining) fill(footer);
       return;
     }
     const hasMore = Object.keys(result.remaining).length > 0;
@@ -188,13 +192,23 @@ export function recordBrowser(page, name, queue) {
     list.hidden = !count;
     fill(messages, warningNotices(result.warnings, own.undecoded));
     const searchAll = () => restart({ tail: false, allPartitions: true });
+    const hadFocus = footer.contains(document.activeElement);
+    fill(failure);
     fill(footer, listFooter(own, count, downloadButton, loadMore), keyFooter(own.keyProgress, searchAll));
+    if (hadFocus) (footer.querySelector('.more') ?? list).focus({ preventScroll: true });
   }
 
-  restart({ tail: !!page.params.tail });
+  restart({ tail: !!page.params.tail, allPartitions: !!(page.params.tail || page.params.all) });
   page.poll(() => view.tail && load(view, view.ends ? { after: view.ends } : {}), 1000);
   for (const event of ['produced', 'redriven']) page.listen(event, () => view.tail || restart({ tail: false }));
-  return h('section.card', controls, messages, list, footer);
+  page.listen('deadletters', () => {
+    const reload = () => restart({ tail: false });
+    if (view.tail) return;
+    const isInUse = rows.querySelector('.details') || controls.contains(document.activeElement);
+    if (isInUse) fill(messages, notice('info', 'The dead letters have changed ', button('Show them', reload)));
+    else reload();
+  });
+  return h('section.card', controls, messages, list, failure, footer);
 }
 
 function buildQuery(name, queue, params) {
@@ -246,7 +260,7 @@ function listFooter({ query, tail, skipped, scanned }, count, downloadButton, lo
       'footer',
       muted(plural(count, 'record'), isFiltered && ` found in ${number(scanned)} read`),
       count > 0 && downloadButton,
-      loadMore && button(isFiltered ? 'Search further' : 'Load more', loadMore),
+      loadMore && button(isFiltered ? 'Search further' : 'Load more', loadMore, 'more'),
     );
   }
   if (query.queue && !isFiltered) return empty('No dead letters', 'Those that have been redriven are not shown.');
@@ -295,6 +309,11 @@ const originCells = ({ topic, partition, offset, attempts, rejected, invalidDela
   (invalidDelay && 'Invalid delay') || (rejected ? 'Rejected' : `Failed ${plural(attempts, 'time')}`),
 ];
 
+function transactionBadge(state) {
+  const label = { aborted: ['Aborted', 'bad'], open: ['Not yet visible', 'warn'], unknown: ['May be aborted', 'warn'] }[state];
+  return !!label && [' ', badge(...label)];
+}
+
 function recordRow(page, query, record, toggleColumn) {
   let details;
   const expander = h('button.expander', { type: 'button', 'aria-expanded': 'false', 'aria-label': 'Details' });
@@ -314,7 +333,7 @@ function recordRow(page, query, record, toggleColumn) {
   const row = h(
     'tr.record',
     { onclick: toggle },
-    h('td', expander, timestamp(record)),
+    h('td', expander, timestamp(record), transactionBadge(record.transaction)),
     (record.origin ? originCells(record.origin) : [record.partition, record.offset]).map((cell) => h('td', cell)),
     h('td', preview(record.key)),
     query.columns.map((_, i) => h('td', h('code', record.columns?.[i]))),

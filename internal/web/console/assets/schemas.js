@@ -11,6 +11,7 @@ import {
   field,
   input,
   numeric,
+  parsePairs,
   select,
   slot,
   stats,
@@ -140,13 +141,29 @@ function registerDialog(page, subject) {
           field('Type', select('type', Object.entries(types))),
         ),
       field('Schema', h('textarea', { name: 'text', rows: 16, required: true, spellcheck: 'false' }, shown?.text)),
+      field(
+        'References',
+        h(
+          'textarea',
+          { name: 'references', rows: 2, spellcheck: 'false', placeholder: 'acme/money.proto=money:1' },
+          shown?.references?.map((r) => `${r.name}=${r.subject}:${r.version}`).join('\n'),
+        ),
+        'The schemas that it imports, one NAME=SUBJECT:VERSION per line.',
+      ),
     ],
-    async submit({ name = subject.name, type = shown.type, text }) {
-      const { id } = await post('schema/register', { name, type, text, references: shown?.references });
+    async submit({ name = subject.name, type = shown.type, text, references }) {
+      const request = { name, type, text, references: parsePairs(references).map(parseReference) };
+      const { id, version, isNew } = await post('schema/register', request);
       page.navigate(url('schema', { name, id }));
-      return `Registered schema ${id}`;
+      return isNew ? `Registered schema ${id}` : `This is already version ${version}, so the latest has not changed`;
     },
   });
+}
+
+function parseReference([name, target]) {
+  const [, subject, version] = target.match(/^(.+):(\d+|latest)$/) ?? [];
+  if (!subject) throw new Error(`expected SUBJECT:VERSION, but found "${target}"`);
+  return { name, subject, version: version === 'latest' ? -1 : +version };
 }
 
 const compatibilityLevels = ['BACKWARD', 'FORWARD', 'FULL'].flatMap((level) => [level, `${level}_TRANSITIVE`]);

@@ -104,25 +104,33 @@ function quotaDialog() {
     'controller_mutation_rate',
     'connection_creation_rate',
   ];
+  const types = ['user', 'client-id', ['both', 'user and client-id'], 'ip'];
+  const clientField = field('Client ID', input('client', { placeholder: 'Default for all' }));
+  clientField.hidden = true;
+  const showSecond = (event) => {
+    clientField.hidden = event.target.value !== 'both';
+  };
   dialog({
     title: 'Set quota',
     action: 'Set',
     content: [
       h(
         'div.row',
-        field('Applies to', select('type', ['user', 'client-id', 'ip'])),
+        field('Applies to', select('type', types, { onchange: showSecond })),
         field('Name', input('name', { placeholder: 'Default for all' })),
+        clientField,
       ),
       h(
         'div.row',
         field('Quota', select('key', keys)),
-        field('Limit', input('value', { type: 'number', min: 0, step: 'any', required: true })),
+        field('Limit', input('value', { required: true, placeholder: '10MiB' })),
       ),
-      h('small', 'Byte rates are in bytes per second, and every limit applies to each broker separately.'),
+      h('small', 'Byte rates are per second, and every limit applies to each broker separately.'),
     ],
-    submit: (v) =>
-      post('quota/set', { entity: { [v.type]: v.name || null }, quotas: { [v.key]: +v.value } }).then(
-        () => 'Set the quota',
-      ),
+    async submit({ type, name, client, key, value }) {
+      const entity = type === 'both' ? { user: name || null, 'client-id': client || null } : { [type]: name || null };
+      await post('quota/set', { entity, key, value });
+      return 'Set the quota';
+    },
   });
 }

@@ -2,12 +2,9 @@
 import { post } from './api.js';
 import { valueField } from './configs.js';
 import { h, url } from './dom.js';
-import { button, card, checkbox, confirm, dialog, field, input, notice, parsePairs, select } from './widgets.js';
+import { button, card, checkbox, confirm, dialog, field, input, parsePairs, select, showNotes } from './widgets.js';
 
-const hourMs = 3600 * 1000;
-const dayMs = 24 * hourMs;
-const gibibyte = 2 ** 30;
-const unlimited = -1;
+const unlimited = '-1';
 const brokerDefault = ['', 'Broker default'];
 
 const cleanupPolicies = [
@@ -16,28 +13,15 @@ const cleanupPolicies = [
   ['compact', 'Compact by key'],
   ['compact,delete', 'Compact and delete'],
 ];
-const retentionTimes = [
-  brokerDefault,
-  [hourMs, '1 hour'],
-  [12 * hourMs, '12 hours'],
-  [dayMs, '1 day'],
-  ...[3, 7, 30, 90, 365].map((days) => [days * dayMs, `${days} days`]),
-  [unlimited, 'Unlimited'],
-];
-const retentionSizes = [
-  brokerDefault,
-  ...[1, 10, 50, 100, 500].map((n) => [n * gibibyte, `${n} GiB`]),
-  [unlimited, 'Unlimited'],
-];
 
 const presets = {
   default: { label: 'Broker defaults', policy: '', time: '', size: '' },
-  events: { label: 'Events: keep a week', policy: 'delete', time: 7 * dayMs, size: unlimited },
+  events: { label: 'Events: keep a week', policy: 'delete', time: '7d', size: unlimited },
   telemetry: {
     label: 'Logs and metrics: keep a day, limit the size',
     policy: 'delete',
-    time: dayMs,
-    size: 10 * gibibyte,
+    time: '1d',
+    size: '10GiB',
   },
   table: { label: 'Table: keep the latest record of each key', policy: 'compact', time: '', size: '' },
   archive: { label: 'Archive: keep everything', policy: 'delete', time: unlimited, size: unlimited },
@@ -47,8 +31,8 @@ const presets = {
 // configs that they set, as pairs.
 function retentionFields() {
   const policy = select('policy', cleanupPolicies, { onchange: disableUnused });
-  const time = select('time', retentionTimes);
-  const size = select('size', retentionSizes);
+  const time = input('time', { placeholder: 'Broker default' });
+  const size = input('size', { placeholder: 'Broker default' });
   const options = Object.entries(presets).map(([name, { label }]) => [name, label]);
   const preset = select('preset', [...options, ['custom', 'Custom']], { onchange: applyPreset });
 
@@ -71,8 +55,8 @@ function retentionFields() {
   const row = h(
     'div.row',
     field('Cleanup policy', policy),
-    field('Retention time', time),
-    field('Size per partition', size),
+    field('Retention time', time, 'Such as 36h or 2d, or -1 for unlimited'),
+    field('Size per partition', size, 'Such as 10GiB, or -1 for unlimited'),
   );
   row.addEventListener('change', () => {
     preset.value = 'custom';
@@ -165,11 +149,8 @@ export function undeleteDialog({ topic, id }, command) {
       h('p', 'The topic gets back its records, offsets and configuration. Groups and queues continue where they were.'),
       h('p.muted', 'If a newer topic has the name, run ', h('code', `${command} --replace`), ' instead.'),
     ],
-    async submit() {
-      const notes = await post('topic/undelete', { name: topic, id });
-      if (notes.length > 0) {
-        dialog({ title: `Restored ${topic}`, action: 'OK', content: notes.map((n) => notice('warn', n)), submit() {} });
-      }
+    async submit({ accepted }) {
+      showNotes(`Restored ${topic}`, await post('topic/undelete', { name: topic, id, accepted }));
       return `Restored topic ${topic}`;
     },
   });

@@ -18,10 +18,11 @@ import {
   time,
   topicLink,
 } from './dom.js';
-import { lagCell } from './groups.js';
+import { lagColumn } from './groups.js';
 import { produceDialog } from './record.js';
 import { recordBrowser } from './records.js';
 import { findSubjects } from './schemas.js';
+import { timeline } from './timeline.js';
 import {
   createTopicDialog,
   editConfigDialog,
@@ -31,6 +32,7 @@ import {
   replicasDialog,
   undeleteDialog,
 } from './topic_forms.js';
+import { oldTransactions } from './transactions.js';
 import {
   actions,
   badge,
@@ -54,11 +56,13 @@ const topicSize = (t) =>
   t.remoteBytes == null ? bytes(t.bytes) : `${bytes(t.bytes)} local, ${bytes(t.remoteBytes)} remote`;
 
 // healthRank sorts unavailable topics first, and then those that are under-replicated.
-const healthRank = (t) => -(t.offlinePartitions + t.corruptPartitions) * 1e6 - t.underReplicatedPartitions;
+const healthRank = (t) =>
+  -(t.offlinePartitions + t.corruptPartitions + (t.underMinIsrPartitions ?? 0)) * 1e6 - t.underReplicatedPartitions;
 
 function healthBadge(t) {
   if (t.offlinePartitions) return badge(`${number(t.offlinePartitions)} offline`, 'bad');
   if (t.corruptPartitions) return badge(`${number(t.corruptPartitions)} corrupt`, 'bad');
+  if (t.underMinIsrPartitions) return badge(`${number(t.underMinIsrPartitions)} under min ISR`, 'bad');
   return t.underReplicatedPartitions
     ? badge(`${number(t.underReplicatedPartitions)} under-replicated`, 'warn')
     : badge('In sync', 'good');
@@ -96,7 +100,7 @@ export function topicsPage(page) {
       numeric('Offsets', (t) => t.offsets),
       { name: 'Size', numeric: true, value: (t) => t.remoteBytes ?? t.bytes, cell: topicSize },
       numeric('Produced', (t) => t.rate, rate),
-      numeric('Largest lag', (t) => t.lag),
+      lagColumn('Largest lag'),
     ],
   });
   page.setHeader({
@@ -167,12 +171,12 @@ const ownerStat = ({ owner, internal, readOnly }) =>
     [owner.name || owner.kind, h('small', ` ${readOnly ? 'mirror, read-only' : owner.name ? owner.kind : ''}`)],
   ];
 
-function topicStats({ topic, label, tiers, configs }, subjects) {
+function topicStats({ topic, summary, label, tiers, configs }, subjects) {
   const isTiered = tiers?.length > 0;
   const size = sum(topic.partitions.map((p) => p.bytes));
   return stats(
     ['Partitions', number(topic.partitions.length)],
-    ['Replication factor', replication(topic)],
+    ['Replication factor', replication(summary)],
     ['Offsets', number(sum(topic.partitions.map(recordCount)))],
     [isTiered ? 'Local size' : 'Size', bytes(size)],
     isTiered && ['Remote size', bytes(sum(tiers.map((p) => p.remoteBytes)))],
@@ -203,7 +207,7 @@ export function topicPage(page) {
   const manage = slot((isProtected) => manageCard(page, name, isProtected));
   const records = () =>
     may.readRecords
-      ? recordBrowser(page, name)
+      ? [!page.params.record && timeline(page, name), recordBrowser(page, name)]
       : card(null, empty('You may not read the records', 'That needs READ on the topic.'));
   let described;
   let subjects = {};
@@ -223,8 +227,11 @@ export function topicPage(page) {
     status,
     actions: may.produce && button('Produce record', produce, 'primary'),
   });
+  const blockers = oldTransactions(page);
+  blockers.setTopics([name]);
   page.show(
     produceFailure,
+    blockers,
     refusals,
     totals,
     page.tabs(
@@ -244,7 +251,7 @@ export function topicPage(page) {
     totals.update(described, subjects);
     tiers.update(described.tiers ?? []);
     tiers.hidden = !described.tiers?.length;
-    partitions.update(described.topic.partitions);
+    partitions.update(described.topic.partitions.map((p) => ({ ...p, adding: described.adding?.[p.partition] })));
     configs.update(described.configs);
     manage.update(described.configs.value.some((c) => c.key === protectedKey && c.value === 'true'));
   });
@@ -260,10 +267,10 @@ const recordCount = (p) =>
 
 // partitionTable offers to change the replicas of a partition if changeReplicas is a function.
 function partitionTable(changeReplicas) {
-  const replica = (p, id) =>
-    p.isr?.includes(id) && p.leader >= 0
-      ? badge(id, id === p.leader ? 'info' : '')
-      : badge(`${id} · out of sync`, 'bad');
+  const replica = (p, id) => {
+    if (p.isr?.includes(id) && p.leader >= 0) return badge(id, id === p.leader ? 'info' : '');
+    return p.adding?.includes(id) ? badge(`${id} · being added`) : badge(`${id} · out of sync`, 'bad');
+  };
   return table({
     none: ['No partitions'],
     columns: [
@@ -314,7 +321,7 @@ function consumerTable(page, name) {
       { name: 'Group', value: (g) => g.name, cell: (g) => groupLink(g.name) },
       { name: 'State', value: (g) => g.state, cell: (g) => stateBadge(g.state) },
       { name: 'Protocol', value: (g) => g.type },
-      { ...numeric('Lag in this topic', (g) => g.lag), cell: (g) => lagCell(g.lag, g) },
+      lagColumn('Lag in this topic'),
     ],
   });
   page.pollList(

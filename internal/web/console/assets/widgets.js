@@ -15,7 +15,7 @@ export const notice = (tone, title, ...details) =>
   );
 export const warningNotice = (message) => notice('warn', asSentence(message));
 // asSentence keeps the case of a first word that is a name, such as user:alice or retention.ms.
-const asSentence = (message) => (/^[a-z]+[.:_]\w/.test(message) ? message : capitalize(message));
+export const asSentence = (message) => (/^[a-z0-9]+[.:_-]\w/.test(message) && !/^(read|out|under)-/.test(message) ? message : capitalize(message));
 export const errorNotice = (error) =>
   notice('bad', asSentence(error.message), error.hint && h('p', asSentence(error.hint)));
 
@@ -62,6 +62,12 @@ function replaceKeepingPlace(element, content) {
   const left = element.querySelector('.scroll')?.scrollLeft;
   fill(element, content);
   if (left) element.querySelector('.scroll')?.scrollTo({ left });
+  // A pager's buttons follow a varying number of links, and the one that was pressed may be disabled now.
+  if (focusedAt >= 0 && focused.matches('.pager button')) {
+    const enabled = [...element.querySelectorAll('.pager button:enabled')];
+    (enabled.find((b) => b.textContent === focused.textContent) ?? enabled[0])?.focus({ preventScroll: true });
+    return;
+  }
   const successor = focusable()[focusedAt];
   // The same button of another row must not get the focus, or Enter would act on that row.
   if (successor && identify(successor) === identify(focused)) successor.focus({ preventScroll: true });
@@ -71,8 +77,9 @@ const identify = (control) =>
   `${control.closest('tr')?.cells[0].textContent} ${control.matches('.scroll') || control.textContent}`;
 
 // table returns a card with a table that can be sorted, filtered and paged. Its update method takes
-// the rows, or an error. A column is {name, value(row), cell(row), numeric}: value is for sorting and
-// filtering, and cell for display. Either may be missing. A column that is false is left out.
+// the rows, or an error. A column is {name, value(row), cell(row), numeric, isMain}: value is for sorting and
+// filtering, and cell for display. Either may be missing. A main column stays in view on a narrow screen.
+// A column that is false is left out.
 // A table with a filter is the main one of its page, and keeps the filter and the order in the URL.
 export function table({ title, columns: candidates, none, filter, tools, pageSize = 50 }) {
   const columns = candidates.filter(Boolean);
@@ -106,7 +113,7 @@ export function table({ title, columns: candidates, none, filter, tools, pageSiz
   });
 
   function row(data) {
-    const cells = columns.map((c) => h(c.numeric ? 'td.numeric' : 'td', (c.cell ?? c.value)(data)));
+    const cells = columns.map((c) => h(`td${classesOf(c)}`, (c.cell ?? c.value)(data)));
     return h('tr', cells);
   }
 
@@ -114,7 +121,7 @@ export function table({ title, columns: candidates, none, filter, tools, pageSiz
     const direction = state.sign > 0 ? 'ascending' : 'descending';
     const label = h(column.isUnlabeled ? 'span.for-screen-readers' : 'span', column.name);
     const content = column.value ? button(column.name, () => sortBy(i)) : label;
-    return h(column.numeric ? 'th.numeric' : 'th', { 'aria-sort': state.column === i && direction }, content);
+    return h(`th${classesOf(column)}`, { 'aria-sort': state.column === i && direction }, content);
   }
 
   function sortBy(column) {
@@ -152,11 +159,13 @@ export function table({ title, columns: candidates, none, filter, tools, pageSiz
   return element;
 }
 
+const classesOf = (column) => (column.numeric ? '.numeric' : '') + (column.isMain ? '.main' : '');
+
 // pager shows the position in a table. The first page is 0.
 function pager(page, pageSize, total, goTo) {
   const end = Math.min((page + 1) * pageSize, total);
   return h(
-    'footer',
+    'footer.pager',
     muted(`${number(page * pageSize + 1)}–${number(end)} of ${number(total)}`),
     h('button', { disabled: page === 0, onclick: () => goTo(page - 1) }, 'Previous'),
     h('button', { disabled: end === total, onclick: () => goTo(page + 1) }, 'Next'),
@@ -263,6 +272,11 @@ export function dialog({ title, content, action, danger, submit }) {
   document.body.append(element);
   element.showModal();
   if (!element.querySelector('input, select, textarea')) cancel.focus(); // so that Enter confirms nothing
+}
+
+// showNotes says what an action that has succeeded has not achieved.
+export function showNotes(title, notes) {
+  if (notes?.length > 0) dialog({ title, action: 'OK', content: notes.map(warningNotice), submit() {} });
 }
 
 // confirm asks before a destructive action. If name is set, the user must type it.

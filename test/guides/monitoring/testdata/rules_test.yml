@@ -109,6 +109,19 @@ tests:
       - expr: count by (consumergroup) (ALERTS{alertname="MoldauConsumerGroupStalled", alertstate="firing"})
         eval_time: 30m
         exp_samples: [{labels: '{consumergroup="stuck"}', value: 1}]
+  - name: without a commit, only the records after the assignment count
+    interval: 1m
+    input_series:
+      - {series: 'moldau_partition_records_end_offset{job="moldau", topic="t", partition="0"}', values: 500x3 900x27}
+      - {series: 'moldau_partition_records_end_offset{job="moldau", topic="new", partition="0"}', values: _x3 400x27}
+      - {series: 'moldau_group_uncommitted_partition{job="moldau", consumergroup="hangs", topic="t", partition="0"}', values: 1x30}
+      - {series: 'moldau_group_uncommitted_partition{job="moldau", consumergroup="first", topic="new", partition="0"}', values: 1x30}
+      - {series: 'moldau_group_uncommitted_partition{job="moldau", consumergroup="latest", topic="t", partition="0"}', values: _x6 1x24}
+      - {series: 'moldau_group_uncommitted_partition{job="moldau", consumergroup="commits", topic="t", partition="0"}', values: 1x5 stale}
+    promql_expr_test:
+      - expr: count by (consumergroup) (ALERTS{alertname="MoldauConsumerGroupStalled", alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{consumergroup="hangs"}', value: 1}, {labels: '{consumergroup="first"}', value: 1}]
   - name: uploads are stuck, too slow, busy but keeping up, and idle
     interval: 1m
     input_series:
