@@ -126,7 +126,7 @@ func TestResizingAnInternalTopicNeedsConsent(t *testing.T) {
 		s.apply("topics:\n  - name: "+topic+"\n    partitions: 4\n", "--yes", exitFailed, "--allow-breaking shop")
 	}
 	for _, topic := range []string{"shop-counts-repartition", "shop-counts-changelog"} {
-		s.expect("topic alter -p 4 --allow-breaking shop "+topic, exitOK, "altered")
+		s.expect("topic alter -p 4 --yes --allow-breaking shop "+topic, exitOK, "altered")
 		s.expectError("topic shop-counts-repartition has grown from 1 to 4 partitions")
 	}
 	s.expect("streams reset shop", exitOK, "deleted")

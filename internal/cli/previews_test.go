@@ -40,7 +40,7 @@ func TestChangeOfABrokerConfigSaysWhereItDoesNotApply(t *testing.T) {
 	f := newFrontEnds(t)
 	f.matchSteps([]step{
 		{"config set broker 2 log.retention.ms=200h", exitOK, "1 configuration set"},
-		{"config set cluster log.retention.ms=300h", exitOK, "broker 2 keeps its own value"},
+		{"config set broker log.retention.ms=300h", exitOK, "broker 2 keeps its own value"},
 		{"config set broker 3 --delete-config log.retention.ms --yes", exitOK, "broker 3 had no value of its own"},
 	})
 }

@@ -231,7 +231,7 @@ func TestExamplesUseValidCommandsAndFlags(t *testing.T) {
 					continue
 				}
 				target, rest, err := root.Find(words[1:])
-				if err != nil || (command.TakesOnlySubcommands(target) && len(rest) > 0) {
+				if err != nil || (target.HasAvailableSubCommands() && command.TakesOnlySubcommands(target) && len(rest) > 0) {
 					t.Errorf("%s: example %q uses an unknown command: %v", cmd.CommandPath(), part, err)
 					continue
 				}

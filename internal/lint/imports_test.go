@@ -78,8 +78,9 @@ var importRules = []importRule{
 		reason:         "core validates configs, so their code is as pure",
 	},
 	{
-		layer:  "internal/schemaformat",
-		reason: "the registry and its clients share these parsers",
+		layer:     "internal/schemaformat",
+		mayImport: "internal/kit/timetext",
+		reason:    "the registry and its clients share these parsers",
 	},
 	{
 		layer:     "internal/security",

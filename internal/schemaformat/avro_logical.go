@@ -3,6 +3,8 @@ package schemaformat
 import (
 	"strings"
 	"time"
+
+	"github.com/moldau/moldau/internal/kit/timetext"
 )
 
 // compareMeanings finds a logical type with which a reader would take the writer's number for another.
@@ -40,13 +42,13 @@ func (t *avroType) meaning() string {
 	case isInteger && hasUnit && (quantity == "time" || quantity == "timestamp"):
 		return "a " + quantity + " in " + unit
 	case isInteger:
-		return TimeUnitOf(t.attributes.get("connect.name").str()).meaning()
+		return describeUnit(timetext.UnitOf(t.attributes.get("connect.name").str()))
 	}
 	return ""
 }
 
-// meaning uses the words of the logical types, so that Debezium's names can be compared with them.
-func (u TimeUnit) meaning() string {
+// describeUnit uses the words of the logical types, so that Debezium's names can be compared with them.
+func describeUnit(u timetext.Unit) string {
 	units := map[time.Duration]string{time.Millisecond: "millis", time.Microsecond: "micros", time.Nanosecond: "nanos"}
 	switch unit := units[u.Length]; {
 	case u.Length == 0:

@@ -22,7 +22,8 @@ func (c protoChecker) compareFieldNumbers(reader, writer *messageProto, at *path
 		// A number that a third field has had or gets is misread, whatever is reserved.
 		isReplaced := reserves(writer, f.GetNumber()) || reserves(reader, number)
 		isShared := c.hasNumber(writer, f.GetNumber()) || c.hasNumber(reader, number)
-		isRetired := c.retires(writer, reader, f.GetNumber(), number) || c.retires(reader, writer, number, f.GetNumber())
+		isRetired := c.retires(writer, reader, f.GetNumber(), number) ||
+			c.retires(reader, writer, number, f.GetNumber())
 		if !isRetired && (!isReplaced || isShared) {
 			problems = c.merge(problems, c.misreadingf(at.child(f.GetName()), "the field has the number %d in %s, "+
 				"but %d in %s; keep its number, or reserve that and take an unused one",

@@ -7,7 +7,7 @@ import (
 
 	"github.com/apache/iceberg-go"
 
-	"github.com/moldau/moldau/internal/schemaformat"
+	"github.com/moldau/moldau/internal/kit/timetext"
 )
 
 type kind string
@@ -35,7 +35,7 @@ type shape struct {
 	// branch is the name of an optional Avro type. The transcoder may wrap a value in an object with it.
 	branch string
 	// unit is set for a time that is written as a number.
-	unit schemaformat.TimeUnit
+	unit timetext.Unit
 	// isLoose marks a type of JSON Schema. It yields to a column that was once declared.
 	isLoose bool
 }

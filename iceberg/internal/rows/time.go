@@ -10,7 +10,7 @@ import (
 	"github.com/apache/iceberg-go"
 
 	"github.com/moldau/moldau/internal/connector"
-	"github.com/moldau/moldau/internal/schemaformat"
+	"github.com/moldau/moldau/internal/kit/timetext"
 )
 
 const (
@@ -26,7 +26,7 @@ const (
 
 // connectShape returns the column for a logical type of Debezium or Kafka Connect, or nil.
 func connectShape(name string) *shape {
-	s := &shape{kind: primitiveKind, unit: schemaformat.TimeUnitOf(name)}
+	s := &shape{kind: primitiveKind, unit: timetext.UnitOf(name)}
 	switch {
 	case name == "io.debezium.time.ZonedTimestamp":
 		s.primitive = iceberg.TimestampTzType{}

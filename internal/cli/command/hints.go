@@ -213,7 +213,7 @@ func hintFor(cmd *cobra.Command, word string) string {
 	if sub := subcommandFor(cmd, name); sub != nil { // Kafka's scripts select the action with a flag, such as --list
 		return fmt.Sprintf("instead of %s: %s", word, sub.CommandPath())
 	}
-	if cmd.HasSubCommands() {
+	if TakesOnlySubcommands(cmd) {
 		return ""
 	}
 	return explainUnknownFlag(cmd, name)

@@ -129,7 +129,8 @@ func seek(ctx context.Context, c *command.CLI, group string, o seekOptions) erro
 		command.WriteTable(w, []string{"TOPIC", "PARTITION", "BEFORE", "AFTER"}, rows)
 		if n := countUnfinished(list); n > 0 {
 			fmt.Fprintf(w, "\nthese partitions had %s; those before the new offsets are dropped, "+
-				"as are all redriven ones, and all later records are delivered anew\n", humanize.Plural(n, "unfinished record"))
+				"as are all redriven ones, and all later records are delivered anew\n",
+				humanize.Plural(n, "unfinished record"))
 		}
 		if o.dryRun {
 			fmt.Fprintln(w, "\ndry run: no offsets were committed")

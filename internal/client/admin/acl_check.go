@@ -72,7 +72,8 @@ func CheckResourceName(a access.ACL) error {
 	switch {
 	case !isWildcard && strings.HasSuffix(a.Name, "*"):
 	case !isTopicName:
-		return &Error{Message: fmt.Sprintf("%q matches no topic, whose names have only letters, digits, ., _ and -", a.Name)}
+		const rule = "whose names have only letters, digits, ., _ and -"
+		return &Error{Message: fmt.Sprintf("%q matches no topic, %s", a.Name, rule)}
 	case a.Name != strings.TrimSpace(a.Name):
 		return &Error{Message: fmt.Sprintf("the name %q starts or ends with a space", a.Name)}
 	default:

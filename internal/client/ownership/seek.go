@@ -14,7 +14,8 @@ func WarnOfSeek(ctx context.Context, cl *admin.Client, group string) string {
 	if len(conflicts) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("the offsets of %v belong to its state, so it will refuse to start. To process its input again, "+
-		"run moldau streams reset %s instead; to keep its state, run moldau streams accept %[2]s afterwards",
+	return fmt.Sprintf("the offsets of %v belong to its state, so it will refuse to start. "+
+		"To process its input again, run moldau streams reset %s instead; "+
+		"to keep its state, run moldau streams accept %[2]s afterwards",
 		conflicts[0].Owner, humanize.ShellWord(group))
 }

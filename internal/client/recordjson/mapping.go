@@ -30,8 +30,9 @@ type Mapping struct {
 	selection                                      jsonvalue.Selection
 	wanted                                         []wantedMember
 	filterReadsValue, editReadsValue, readsFormats bool
-	misplacesTombstones                            bool
-	requiresObject                                 bool // the edit changes fields of the value, and never looks at what else it may be
+
+	misplacesTombstones bool
+	requiresObject      bool // the edit changes fields of the value, and never looks at what else it may be
 }
 
 // Mapped is a result of a Mapping.

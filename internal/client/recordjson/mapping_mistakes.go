@@ -105,7 +105,8 @@ func maskedPaths(edit *gojq.Query) (paths []string) {
 	var assigned []string
 	visitSteps(edit, func(step *gojq.Query) {
 		for _, path := range targetsOf(step) {
-			isAssigned := slices.ContainsFunc(assigned, func(start string) bool { return strings.HasPrefix(path, start) })
+			isStart := func(start string) bool { return strings.HasPrefix(path, start) }
+			isAssigned := slices.ContainsFunc(assigned, isStart)
 			if strings.HasPrefix(path, ".value") && path != ".value" && !strings.Contains(path, "?") && !isAssigned {
 				paths = append(paths, path)
 			}

@@ -171,7 +171,7 @@ func (s sample) mayHaveWideTitle() bool {
 	if len(s.rows) < 3 {
 		return false
 	}
-	title, header, first := s.rows[0], s.rows[1], s.rows[2]
-	isSetOff := header.line > title.line+1 && first.line == header.line+1
+	header, first := s.rows[1], s.rows[2]
+	isSetOff := header.line > s.rows[0].line+1 && first.line == header.line+1
 	return isSetOff && !header.hasDigits && first.hasDigits
 }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/moldau/moldau/internal/connector"
 	"github.com/moldau/moldau/internal/connector/postgres"
-	"github.com/moldau/moldau/internal/schemaformat"
+	"github.com/moldau/moldau/internal/kit/timetext"
 )
 
 // Debezium writes most dates, times and intervals as numbers. Their unit depends on the type in the
@@ -47,7 +47,7 @@ func ParseTimeUnit(name string) (time.Duration, error) {
 }
 
 func unitOfLogicalType(name string) timeUnit {
-	unit := schemaformat.TimeUnitOf(name)
+	unit := timetext.UnitOf(name)
 	return timeUnit{length: unit.Length, isSinceEpoch: unit.IsSinceEpoch, isUTC: unit.IsUTC}
 }
 
