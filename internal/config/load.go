@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/kit/redact"
 	"github.com/moldau/moldau/internal/kit/units"
 )
@@ -202,7 +203,8 @@ func (l *loader) add(s Setting) {
 		l.byKey[s.Key] = s
 	case s.Template != "": // err quotes the resolved value, which may be a secret
 		l.rejectSetting(s,
-			"%s=%s resolves to an invalid value; see `moldau config docs %s`", s.Key, s.Shown(), k.Name)
+			"%s=%s resolves to an invalid value; see `moldau config docs %s`", s.Key, s.Shown(),
+			humanize.ShellWord(k.Name))
 	default:
 		l.rejectSetting(s, "%w", err)
 	}

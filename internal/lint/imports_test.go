@@ -37,7 +37,7 @@ const (
 	upToCore   = upToStore + " internal/core"
 	upToClient = upToProto + " internal/client internal/core/access streams/serde"
 	pureCode   = ".$ internal/proto internal/config internal/schemaformat " +
-		"internal/kit/must internal/kit/redact internal/kit/saturate internal/kit/units"
+		"internal/kit/humanize internal/kit/must internal/kit/redact internal/kit/saturate internal/kit/units"
 	// The layers between the runtime of the streams library and its typed API.
 	upToWindows = upToProto + " streams/serde$ streams/internal/data streams/internal/window"
 	upToCaches  = upToWindows + " streams/internal/taskrunner streams/internal/cache"

@@ -12,6 +12,7 @@ import (
 
 	"github.com/moldau/moldau/iceberg/internal/rows"
 	"github.com/moldau/moldau/internal/connector"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 const replaceHint = "--replace-columns, which keeps the earlier values in a column with the suffix _old"
@@ -51,7 +52,8 @@ func (s *session) refillHint() string {
 	}
 	hint := ", and with --keep-invalid for unread records of the old type; then write all keys again to fill the column"
 	if source, name, _ := strings.Cut(s.Topic, "."); strings.Contains(name, ".") {
-		hint += fmt.Sprintf(", for a PostgreSQL source with: moldau pg resync %s --tables %s", source, name)
+		hint += fmt.Sprintf(", for a PostgreSQL source with: moldau pg resync %s --tables %s",
+			humanize.ShellWord(source), humanize.ShellWord(name))
 	}
 	return hint
 }

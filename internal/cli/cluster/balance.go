@@ -57,7 +57,8 @@ func newClusterDrain(c *command.CLI) *cobra.Command {
 		Short: "Move all replicas off brokers, and keep new ones off them",
 		Long: `Cordon brokers, so that they get no new replicas, and move their replicas to the others.
 The brokers may be down. To use a drained broker again, run
-moldau config set broker NODE --delete-config cordoned.log.dirs, and then moldau cluster balance.` + movesHelp,
+moldau config set broker NODE --delete-config cordoned.log.dirs, and then 'moldau cluster balance'.` +
+			movesHelp,
 		Example: `  moldau cluster drain 4 5
   moldau cluster drain 4 --dry-run -o json`,
 		Args: command.ArgsBetween(1, command.UnlimitedArgs),

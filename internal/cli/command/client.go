@@ -29,9 +29,9 @@ const defaultAddress = "127.0.0.1:9092"
 // ProbeTimeout limits the wait for the first response from one address.
 const ProbeTimeout = 5 * time.Second
 
-// fetchBytesMax limits a Fetch response. One that outlasts the timeout is requested again and again, so
+// FetchBytesMax limits a Fetch response. One that outlasts the timeout is requested again and again, so
 // the default of 50 MiB would deliver nothing over a slow link.
-const fetchBytesMax = 2 << 20
+const FetchBytesMax = 2 << 20
 
 // Client is a Kafka client, with the operations of package admin.
 type Client struct {
@@ -234,7 +234,7 @@ func (c *CLI) ConnectQuietly(ctx context.Context, opts ...kgo.Opt) (*Client, err
 		kgo.RequestTimeoutOverhead(min(max(c.Timeout, responseGraceMin), responseGraceMax)),
 		kgo.RetryBackoffFn(func(int) time.Duration { return admin.RetryBackoff }),
 		kgo.MetadataMinAge(admin.RetryBackoff),
-		kgo.FetchMaxBytes(fetchBytesMax),
+		kgo.FetchMaxBytes(FetchBytesMax),
 		kgo.DisableClientMetrics(),
 		kgo.MaxDecompressBatchBytes(math.MaxInt32), // the default is less than a broker accepts
 	}

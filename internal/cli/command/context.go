@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // contextFile is the content of contexts.json. The file is in MOLDAU_CONFIG_DIR if that is set, and
@@ -37,7 +38,8 @@ type namedContext struct {
 func unknownContext(name string) error {
 	return &admin.Error{
 		Message: fmt.Sprintf("context %q does not exist", name),
-		Hint: "list contexts with 'moldau context list', or create it with: moldau context set " + name +
+		Hint: "list contexts with 'moldau context list', or create it with: moldau context set " +
+			humanize.ShellWord(name) +
 			" --bootstrap-server host:port",
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/moldau/moldau/internal/cli/command"
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/client/streamsadmin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 func newStreamsTopology(c *command.CLI) *cobra.Command {
@@ -44,7 +45,7 @@ Use --dot or --mermaid to print a Graphviz or Mermaid diagram.`,
 				return &admin.Error{
 					Message: fmt.Sprintf("application %s is not running, so its topology is unavailable", a.Group.Name),
 					Hint: "start an instance, or inspect its offsets and topics with: " +
-						"moldau streams describe " + a.Group.Name,
+						"moldau streams describe " + humanize.ShellWord(a.Group.Name),
 				}
 			}
 			return &admin.Error{

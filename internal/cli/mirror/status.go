@@ -253,7 +253,8 @@ func writeDetachedTopics(w io.Writer, r mirrorctl.Report) {
 			advice = "its old records are writable now; if clients must not see them, run: moldau topic delete"
 		case topic.Recreated:
 			advice = undelete + " --replace` on the source cluster; " +
-				"otherwise the new one is not copied until you drop the old copy: moldau mirror resync " + r.Name
+				"otherwise the new one is not copied until you drop the old copy: moldau mirror resync " +
+				humanize.ShellWord(r.Name)
 		case !topic.Excluded:
 			advice = undelete + "` on the source cluster; otherwise " + advice
 		}

@@ -13,6 +13,7 @@ import (
 	cliconnector "github.com/moldau/moldau/internal/cli/connector"
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/connector/postgres/source"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // sendRequest checks the names of a source and of its tables, and has send write a request for them.
@@ -42,7 +43,8 @@ func sendRequest(
 	}
 	result := map[string]any{"source": name, "tables": append([]string{}, texts...)}
 	return c.PrintWithSuggestedCommands(result, func(w io.Writer) {
-		fmt.Fprintf(w, "requested; start the source unless it runs, and watch: moldau pg status %s\n", name)
+		fmt.Fprintf(w, "requested; start the source unless it runs, and watch: moldau pg status %s\n",
+			humanize.ShellWord(name))
 	})
 }
 
@@ -62,7 +64,7 @@ func checkSourceHasTables(connectors []admin.ConnectorStatus, name string, table
 		if !slices.ContainsFunc(connectors[i].Tables, isTable) {
 			return &admin.Error{
 				Message: fmt.Sprintf("the source %s has no table %s", name, table),
-				Hint:    "list its tables with: moldau pg status " + name,
+				Hint:    "list its tables with: moldau pg status " + humanize.ShellWord(name),
 			}
 		}
 	}

@@ -1,7 +1,6 @@
 package records
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -186,7 +185,7 @@ func consume(ctx context.Context, c *command.CLI, o consumeOptions) error {
 		max:          o.max,
 		times:        newTimeRange(from, until),
 		isolation:    admin.ReadUncommitted,
-		recordOutput: recordOutput{out: bufio.NewWriterSize(c.Stdout, 64<<10), write: write},
+		recordOutput: newRecordOutput(c.Stdout, write),
 	}
 	if o.key != "" {
 		if co.search, err = newKeySearch(ctx, c, o); err != nil {
@@ -207,7 +206,7 @@ func consume(ctx context.Context, c *command.CLI, o consumeOptions) error {
 		// The checks of the end offsets are fetches, which queue behind the consumer's long poll.
 		options = append(options, kgo.FetchMaxWait(100*time.Millisecond))
 	}
-	co.client, err = c.Connect(ctx, options...)
+	co.client, err = c.Connect(ctx, append(options, limitDecodedFetches()...)...)
 	if err != nil {
 		return ignoreIfInterrupted(ctx, err)
 	}

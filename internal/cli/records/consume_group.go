@@ -1,7 +1,6 @@
 package records
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +15,7 @@ import (
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // leaveTimeout limits an offset commit or a LeaveGroup request, which must run even after an
@@ -55,7 +55,7 @@ func consumeGroup(ctx context.Context, c *command.CLI, o consumeOptions) error {
 	signal.Notify(brokenPipe, syscall.SIGPIPE)
 	defer signal.Stop(brokenPipe)
 	member := &groupConsumer{group: o.group, max: o.max, isRegex: o.topics.IsRegex}
-	member.recordOutput = recordOutput{out: bufio.NewWriterSize(c.Stdout, 64<<10), write: write}
+	member.recordOutput = newRecordOutput(c.Stdout, write)
 	opts := []kgo.Opt{
 		kgo.ConsumerGroup(o.group), kgo.ConsumeResetOffset(reset), kgo.DisableAutoCommit(),
 		kgo.BlockRebalanceOnPoll(), kgo.FetchIsolationLevel(isolation),
@@ -64,6 +64,7 @@ func consumeGroup(ctx context.Context, c *command.CLI, o consumeOptions) error {
 		kgo.Balancers(kgo.CooperativeStickyBalancer(), kgo.RangeBalancer(), kgo.RoundRobinBalancer()),
 		kgo.FetchMaxWait(250 * time.Millisecond), // a partition that becomes ready must wait for the in-flight fetch
 	}
+	opts = append(opts, limitDecodedFetches()...)
 	if until != nil {
 		member.drain = &drain{group: o.group, isolation: level, timeout: c.Timeout, reset: reset}
 		// A relative --from such as -10 is resolved before joining. Resolved later, it could be
@@ -209,7 +210,8 @@ func (c *groupConsumer) firstFetchError(fetches kgo.Fetches) (firstErr error) {
 		default:
 			at := c.position(topic, partition)
 			firstErr = fetchError(topic, partition, at, err,
-				fmt.Sprintf("echo %s,%d,OFFSET | moldau group seek %s --file -", topic, partition, c.group))
+				fmt.Sprintf("echo %s,%d,OFFSET | moldau group seek %s --file -", topic, partition,
+					humanize.ShellWord(c.group)))
 		}
 	})
 	return firstErr

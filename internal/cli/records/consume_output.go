@@ -2,11 +2,14 @@ package records
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -33,7 +36,8 @@ Protobuf and JSON Schema through the registry, integers, and the records of inte
 topics. --format and -o json keep the exact bytes, unless --decode, --key-format or
 --value-format is given. The formats are auto, raw, text, json, base64, hex, int16,
 int32, int64, float32, float64, uuid, registry and bare. A windowed key has window:,
-session: or window-store: before the format of its inner key.
+session: or window-store: before the format of its inner key. A terminal gets control
+characters and invalid text as escapes; a pipe or a file gets the bytes.
 
 --value-schema decodes values that were written without a schema ID (the format bare),
 such as plain Protobuf. latest is the latest version of the subject TOPIC-value.
@@ -62,10 +66,33 @@ type recordWriteFunc func(dst []byte, r *kgo.Record) ([]byte, error)
 
 // recordOutput prints and counts the records of a consumer.
 type recordOutput struct {
-	out     *bufio.Writer
-	write   recordWriteFunc
-	line    []byte // reused
-	printed int64
+	out        *bufio.Writer
+	write      recordWriteFunc
+	line       []byte // reused
+	printed    int64
+	isTerminal bool
+}
+
+func newRecordOutput(w io.Writer, write recordWriteFunc) recordOutput {
+	return recordOutput{out: bufio.NewWriterSize(w, 64<<10), write: write, isTerminal: command.IsTerminal(w)}
+}
+
+// escapeControls keeps a record from sending commands to a terminal, or from overwriting its own text.
+func escapeControls(text []byte) (safe []byte) {
+	for len(text) > 0 {
+		r, size := utf8.DecodeRune(text)
+		isLayout := r == '\n' || r == '\t' || bytes.HasPrefix(text, []byte("\r\n"))
+		switch {
+		case r == utf8.RuneError && size == 1:
+			safe = fmt.Appendf(safe, `\x%02x`, text[0])
+		case unicode.IsControl(r) && !isLayout:
+			safe = fmt.Appendf(safe, `\u%04x`, r) // which is also right within JSON
+		default:
+			safe = append(safe, text[:size]...)
+		}
+		text = text[size:]
+	}
+	return safe
 }
 
 func (o *recordOutput) print(r *kgo.Record) (err error) {
@@ -75,6 +102,9 @@ func (o *recordOutput) print(r *kgo.Record) (err error) {
 	}
 	if err != nil {
 		return command.WithLocation(fmt.Sprintf("record %d of partition %d of %s", r.Offset, r.Partition, r.Topic), err)
+	}
+	if o.isTerminal {
+		o.line = escapeControls(o.line)
 	}
 	if _, err = o.out.Write(o.line); err != nil {
 		return err

@@ -19,6 +19,7 @@ import (
 	"github.com/moldau/moldau/internal/cli/command"
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/client/recordjson"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/partitioning"
 )
 
@@ -261,7 +262,8 @@ func explainProduceError(ctx context.Context, cl *admin.Client, topic string, er
 		}
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		hint := "the arguments after the topic are files; for one record, run: echo VALUE | moldau produce " + topic
+		hint := "the arguments after the topic are files; for one record, run: echo VALUE | moldau produce " +
+			humanize.ShellWord(topic)
 		err = &admin.Error{Message: err.Error(), Hint: hint, Err: err}
 	}
 	return err
@@ -272,7 +274,7 @@ func withCreateTopicHint(err error, topic string) error {
 	var hinted *admin.Error
 	if errors.As(err, &hinted) && errors.Is(err, kerr.UnknownTopicOrPartition) {
 		hinted.Hint = "if it was deleted, see 'moldau topic list --deleted'; " +
-			"otherwise create it with: moldau topic create " + topic + ", or use --auto-create; " +
+			"otherwise create it with: moldau topic create " + humanize.ShellWord(topic) + ", or use --auto-create; " +
 			"if a file declares it, run 'moldau apply' instead"
 	}
 	return err

@@ -14,6 +14,7 @@ import (
 
 	"github.com/moldau/moldau/internal/cli/command"
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // lineProducer produces the records of a source and counts the outcomes.
@@ -124,8 +125,9 @@ func (p *lineProducer) monitor(
 			} else if now.Seconds-last.Seconds >= timeout.Seconds() {
 				cancelSend(&admin.Error{
 					Message: fmt.Sprintf("no acknowledgement from the broker for %v", timeout),
-					Hint:    "check the partition leaders with: moldau topic describe " + p.source.topic,
-					Err:     errStalled,
+					Hint: "check the partition leaders with: moldau topic describe " +
+						humanize.ShellWord(p.source.topic),
+					Err: errStalled,
 				})
 			}
 		}

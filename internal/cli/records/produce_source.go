@@ -95,7 +95,7 @@ func (s *recordSource) check(r *kgo.Record, now time.Time) error {
 			Message: fmt.Sprintf("partition %d does not exist: %s has %s",
 				r.Partition, s.topic, humanize.Plural(int64(s.partitions), "partition")),
 			Hint: fmt.Sprintf("use 0 to %d, partition by key with -p -1, or add partitions with: "+
-				"moldau topic alter %s --partitions %d", s.partitions-1, s.topic, r.Partition+1),
+				"moldau topic alter %s --partitions %d", s.partitions-1, humanize.ShellWord(s.topic), r.Partition+1),
 		}
 	}
 	size, limit := admin.RecordSize(r), int(s.batchBytesMax.Load())
@@ -106,7 +106,8 @@ func (s *recordSource) check(r *kgo.Record, now time.Time) error {
 		return &admin.Error{
 			Message: fmt.Sprintf("record size of %s bytes exceeds the topic's max.message.bytes of %d",
 				humanize.Count(int64(size)), limit),
-			Hint: "compress it with --compression, or raise the limit with: moldau topic alter " + s.topic +
+			Hint: "compress it with --compression, or raise the limit with: moldau topic alter " +
+				humanize.ShellWord(s.topic) +
 				" -c max.message.bytes=SIZE",
 		}
 	}

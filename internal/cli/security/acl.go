@@ -233,12 +233,13 @@ func writeExplanation(w io.Writer, e admin.Explanation) {
 		verdict, e.Principal, e.Operation, e.ResourceType, e.Name, from, e.Rule)
 	// Missing is the narrowest ACL that would allow the action.
 	if m := e.Missing; m != nil {
-		resource := "--" + m.ResourceType + " " + humanize.ShellWord(m.Name)
+		resource := []string{"--" + m.ResourceType, m.Name}
 		if m.ResourceType == access.Cluster.String() {
-			resource = "--cluster"
+			resource = []string{"--cluster"}
 		}
 		fmt.Fprintf(w, "  missing: moldau acl create --principal %s --operation %s %s\n",
-			humanize.ShellWord(m.Principal), strings.ToLower(m.Operation), resource)
+			humanize.ShellWord(m.Principal), humanize.ShellWord(strings.ToLower(m.Operation)),
+			humanize.ShellWords(resource))
 	}
 	for _, note := range e.Notes {
 		fmt.Fprintln(w, "  note:", note)

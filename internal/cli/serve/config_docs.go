@@ -10,6 +10,7 @@ import (
 	"github.com/moldau/moldau/internal/cli/command"
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/config"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // documentedKey is the output of `config docs -o json` for one key.
@@ -121,7 +122,7 @@ func unknownKey(name string) error {
 	}
 	for _, scope := range documentedScopes {
 		if near := config.Nearest(scope, name); near != "" {
-			err.Hint = "moldau config docs " + near
+			err.Hint = "moldau config docs " + humanize.ShellWord(near)
 			break
 		}
 	}

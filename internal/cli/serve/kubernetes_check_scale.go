@@ -15,6 +15,7 @@ import (
 
 	"github.com/moldau/moldau/internal/cli/command"
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // scaleCheck is the result of `moldau kubernetes check-scale`.
@@ -66,10 +67,11 @@ func checkScale(ctx context.Context, c *command.CLI, replicas int32, podName str
 		return checkScaleByDNS(ctx, replicas, podName, err)
 	}
 	if len(needed) > 0 {
-		ids := strings.Trim(fmt.Sprint(needed), "[]")
+		ids := humanize.ShellWords(needed)
 		return scaleCheck{}, &admin.Error{
 			Message: fmt.Sprintf("%d pods are too few: these nodes have partitions or are voters: %s", replicas, ids),
-			Hint:    "keep or restore their pods, and first run: moldau cluster decommission " + ids,
+			Hint: "keep or restore their pods, and first run: moldau cluster decommission " +
+				humanize.ShellWords(needed),
 		}
 	}
 	// Metadata silently omits the topics that the caller may not describe.

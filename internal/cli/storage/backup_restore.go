@@ -125,10 +125,10 @@ func checkRestoreFlags(cmd *cobra.Command, o backup.RestoreOptions) error {
 // restoreCommand returns the command line that restores a node with the same backup and layout.
 func restoreCommand(cmd *cobra.Command, o backup.RestoreOptions, id string, plan backup.Plan, node string) string {
 	command := fmt.Sprintf("moldau backup restore %s %s --to %s",
-		humanize.ShellWord(o.Repo.Path("")), id, humanize.ShellWord(o.To))
+		humanize.ShellWord(o.Repo.Path("")), humanize.ShellWord(id), humanize.ShellWord(o.To))
 	for _, name := range []string{"endpoint", "region", "addressing-style", "s3-timeout"} {
 		if flag := cmd.Flag(name); flag.Changed {
-			command += fmt.Sprintf(" --%s %s", name, flag.Value)
+			command += fmt.Sprintf(" --%s %s", name, humanize.ShellWord(flag.Value.String()))
 		}
 	}
 	if o.Layout.Controller != nil {

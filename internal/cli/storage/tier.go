@@ -61,7 +61,8 @@ in the bucket after compression. With -o json, the output always has one entry p
 func notTieredError(topic string) error {
 	return &admin.Error{
 		Message: fmt.Sprintf("topic %s does not use tiered storage", topic),
-		Hint:    fmt.Sprintf("enable it with: moldau topic alter %s -c remote.storage.enable=true", topic),
+		Hint: fmt.Sprintf("enable it with: moldau topic alter %s -c remote.storage.enable=true",
+			humanize.ShellWord(topic)),
 	}
 }
 

@@ -204,7 +204,7 @@ func (r *tierRestorer) write(w io.Writer) {
 func (r *tierRestorer) writeAbsentTopics(w io.Writer) {
 	for _, name := range r.absent {
 		fmt.Fprintf(w, "topic %s is only in the bucket; if it was created after the backup, "+
-			"run: moldau tier restore %[1]s --take-ownership\n", name)
+			"run: moldau tier restore %[1]s --take-ownership\n", humanize.ShellWord(name))
 	}
 }
 

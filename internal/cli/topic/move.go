@@ -113,7 +113,7 @@ func moveBetweenDirs(ctx context.Context, c *command.CLI, m rebalance.DirMove, d
 	if err != nil && ctx.Err() != nil {
 		return &admin.Error{
 			Message: "interrupted; the move continues",
-			Hint:    "follow it with: moldau cluster log-dirs --topic " + m.Topic,
+			Hint:    "follow it with: moldau cluster log-dirs --topic " + humanize.ShellWord(m.Topic),
 			Err:     err,
 		}
 	}

@@ -133,7 +133,7 @@ func noteKeptRecords(ctx context.Context, c *command.CLI, cl *command.Client, to
 	for _, name := range listing.Names() {
 		if slices.Contains(topics, name) {
 			fmt.Fprintf(c.Stderr, "note: records of %s that were deleted earlier can still be restored; "+
-				"to erase those too, run: moldau topic delete %[1]s --deleted-only\n", name)
+				"to erase those too, run: moldau topic delete %[1]s --deleted-only\n", humanize.ShellWord(name))
 		}
 	}
 }

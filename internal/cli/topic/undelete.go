@@ -163,7 +163,8 @@ func writeRestored(w io.Writer, r *undelete.Restored) {
 		topic, command.FormatBytes(float64(newer.Bytes)))
 	if !newer.IsEmpty() {
 		fmt.Fprintf(w, "to copy its records to another topic, run before %s:\n", formatTime(newer.Until))
-		fmt.Fprintf(w, "  moldau topic undelete %s --id %s --as %[1]s-newer\n", topic, newer.ID)
+		fmt.Fprintf(w, "  moldau topic undelete %s --id %s --as %[1]s-newer\n", humanize.ShellWord(topic),
+			humanize.ShellWord(newer.ID))
 	}
 }
 
@@ -198,7 +199,7 @@ func writeCopied(w io.Writer, r undelete.Result) {
 	writeMissing(w, r.Deletion)
 	if r.HasExpired {
 		fmt.Fprintf(w, "some records are older than retention.ms, and expire within minutes; to keep them, run: "+
-			"moldau topic alter %s -c retention.ms=-1\n", r.Topic)
+			"moldau topic alter %s -c retention.ms=-1\n", humanize.ShellWord(r.Topic))
 	}
 }
 

@@ -77,7 +77,7 @@ func TranslateError(err error, topic, message string) error {
 	if topic == "" && strings.Contains(hint, "%s") {
 		hint = "check the cluster with: moldau cluster health"
 	}
-	hint = strings.ReplaceAll(hint, "%s", topic)
+	hint = strings.ReplaceAll(hint, "%s", humanize.ShellWord(topic))
 	if resource, isDenied := deniedResources[errcode.Code(kafkaErr.Code)]; isDenied {
 		name := topic
 		if resource == access.Group { // GroupError adds its name
@@ -197,6 +197,8 @@ func hintFor(code errcode.Code, message string) string {
 		return unprotectHint
 	case code == errcode.PolicyViolation && strings.Contains(message, "keeps its own state"):
 		return "leave the cleanup policy of this topic as it is"
+	case code == errcode.PolicyViolation && strings.Contains(message, "smaller requests"):
+		return "name fewer at a time; a topic that needs more partitions can get them in steps with: moldau topic alter"
 	case code == errcode.InvalidRecord && strings.Contains(message, "schema"):
 		return "a topic with schema validation requires a schema of its subject; see: moldau schema list"
 	case code == errcode.InvalidRecord && strings.Contains(strings.ToLower(message), "key"):

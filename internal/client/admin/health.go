@@ -146,13 +146,13 @@ func (s *survey) singleReplicaWarnings() []string {
 	}
 	count := humanize.Plural(int64(len(names)), "topic")
 	const namesMax = 5
-	arguments := strings.Join(names[:min(len(names), namesMax)], " ")
+	arguments := names[:min(len(names), namesMax)]
 	if len(names) > namesMax {
 		names = append(names[:namesMax], "…")
 	}
 	return []string{fmt.Sprintf("%s with one replica would not survive the loss of a disk (%s); "+
 		"to add replicas, run: moldau topic alter %s --replication-factor 3",
-		count, strings.Join(names, ", "), arguments)}
+		count, strings.Join(names, ", "), humanize.ShellWords(arguments))}
 }
 
 // brokerProblems returns a sentence for each broker that is down or unreachable. A last sentence

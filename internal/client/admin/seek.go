@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/offsetmeta"
 )
 
@@ -209,7 +210,7 @@ func (cl *Client) validateSeekOffsets(ctx context.Context, saved Offsets, source
 			if _, ok := details[topic].Partitions[p]; !ok {
 				return nil, &Error{
 					Message: fmt.Sprintf("%s: topic %s has no partition %d", source, topic, p),
-					Hint:    "moldau topic describe " + topic,
+					Hint:    "moldau topic describe " + humanize.ShellWord(topic),
 				}
 			}
 		}

@@ -12,6 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // ShareGroupType is the type of a share group (KIP-932) in a GroupDescription or GroupSummary.
@@ -205,6 +207,6 @@ func (cl *Client) deleteShareOffsets(ctx context.Context, name string, topics []
 func noOffsetsForTopic(group, topic string) error {
 	return &Error{
 		Message: fmt.Sprintf("group %s has no offsets for topic %s", group, topic),
-		Hint:    "list its offsets with: moldau group offsets " + group,
+		Hint:    "list its offsets with: moldau group offsets " + humanize.ShellWord(group),
 	}
 }

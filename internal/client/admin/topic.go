@@ -273,7 +273,7 @@ func checkPartitionsExist(topic string, count int, partitions []int32) error {
 			return &Error{
 				Message: fmt.Sprintf("partition %d does not exist: %s has %s",
 					p, topic, humanize.Plural(int64(count), "partition")),
-				Hint: "moldau topic describe " + topic,
+				Hint: "moldau topic describe " + humanize.ShellWord(topic),
 			}
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/adminop"
 	"github.com/moldau/moldau/internal/proto/ident"
 )
@@ -102,7 +103,7 @@ func compactedTopicError(topic string) error {
 	return &Error{
 		Message: fmt.Sprintf("cannot trim %s: its cleanup.policy does not include delete", topic),
 		Hint: fmt.Sprintf("moldau topic alter %s -c cleanup.policy+=delete "+
-			"-c retention.ms=-1 -c retention.bytes=-1", topic),
+			"-c retention.ms=-1 -c retention.bytes=-1", humanize.ShellWord(topic)),
 		Err: kerr.PolicyViolation,
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // TxnDescription is the coordinator's state of a transactional ID.
@@ -106,7 +107,7 @@ func (cl *Client) AbortTxn(
 		return AbortedTxn{}, &Error{
 			Message: fmt.Sprintf("could not confirm that the transaction of %s was aborted: %v",
 				id, Translate(err)),
-			Hint: "check its state with: moldau txn describe " + id,
+			Hint: "check its state with: moldau txn describe " + humanize.ShellWord(id),
 			Err:  err,
 		}
 	}

@@ -151,7 +151,7 @@ func (cl *Client) AbortInPartition(
 	if _, ok := details[topic].Partitions[partition]; !ok {
 		return OpenTxn{}, &Error{
 			Message: fmt.Sprintf("topic %s has no partition %d", topic, partition),
-			Hint:    "moldau topic describe " + topic,
+			Hint:    "moldau topic describe " + humanize.ShellWord(topic),
 		}
 	}
 	set := kadm.TopicsSet{}
@@ -222,7 +222,8 @@ func (cl *Client) checkHanging(ctx context.Context, o OpenTxn) error {
 			Message: fmt.Sprintf("%s: its coordinator tracks it as %s (%s) and could commit it without this partition",
 				notHanging, d.ID, d.State),
 			Hint: fmt.Sprintf("abort the whole transaction with 'moldau txn abort %s', or wait for its timeout of %s; "+
-				"--force breaks atomicity", d.ID, saturate.Seconds(d.TimeoutSeconds).Round(time.Millisecond)),
+				"--force breaks atomicity", humanize.ShellWord(d.ID),
+				saturate.Seconds(d.TimeoutSeconds).Round(time.Millisecond)),
 		}
 	}
 	// Check that the transaction is still open, to avoid this race:

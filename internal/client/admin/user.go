@@ -10,6 +10,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // User is a user with SCRAM credentials.
@@ -111,7 +113,7 @@ func (cl *Client) SetPassword(
 	case o.Create && err == nil:
 		return User{}, &Error{
 			Message: fmt.Sprintf("user %s already exists", name),
-			Hint:    "change its password with: moldau user set-password " + name,
+			Hint:    "change its password with: moldau user set-password " + humanize.ShellWord(name),
 		}
 	case o.Create && errors.Is(err, ErrUnknownUser):
 		before = User{Name: name}

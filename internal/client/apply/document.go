@@ -7,6 +7,7 @@ import (
 	"io"
 	"strconv"
 	"strings"
+	"unicode"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -84,13 +85,27 @@ func toNode(value any) *yaml.Node {
 		}
 	case string:
 		n.SetString(value)
-		if isYAML11Boolean(value) {
+		if isYAML11Boolean(value) || !survivesEncoding(n) {
 			n.Style = yaml.DoubleQuotedStyle
 		}
 	default:
 		n.Value = fmt.Sprint(value)
 	}
 	return n
+}
+
+// survivesEncoding reports whether the library reads a string back from the style that it chooses. It writes
+// some texts of several lines, such as one that begins with a tab, as a block that it cannot read.
+func survivesEncoding(n *yaml.Node) bool {
+	if !strings.ContainsAny(n.Value, "\n\u0085\u2028\u2029") {
+		return n.Value != "<<" // the key that merges mappings
+	}
+	if unicode.IsSpace([]rune(n.Value)[0]) { // the indentation of such a block depends on its place
+		return false
+	}
+	text, err := yaml.Marshal(n)
+	var read string
+	return err == nil && yaml.Unmarshal(text, &read) == nil && read == n.Value
 }
 
 // isYAML11Boolean reports whether readers of YAML 1.1, such as Helm, take a word for a boolean.

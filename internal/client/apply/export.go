@@ -128,6 +128,9 @@ func (e *exporter) exportTopics(ctx context.Context) (all []mapping, err error) 
 		return nil, err
 	}
 	for _, r := range resources {
+		if errors.Is(described[r].err, kerr.UnknownTopicOrPartition) { // deleted since it was listed
+			continue
+		}
 		if described[r].err != nil {
 			return nil, described[r].err
 		}

@@ -74,7 +74,7 @@ func (d *decoder) declare(at position, what string) {
 
 func (d *decoder) readPath(path string) {
 	if path == "-" {
-		content, err := io.ReadAll(d.sources.Stdin)
+		content, err := readLimited("it", d.sources.Stdin)
 		if err != nil {
 			d.mistakes.addf(position{}, "read standard input: %w", err)
 			return
@@ -87,13 +87,33 @@ func (d *decoder) readPath(path string) {
 		d.mistakes.add(position{}, err)
 	}
 	for _, file := range files {
-		content, err := os.ReadFile(file)
+		content, err := readFile(file)
 		if err != nil {
 			d.mistakes.add(position{}, err)
 			continue
 		}
 		d.decodeFile(file, filepath.Dir(file), content)
 	}
+}
+
+// fileBytesMax is room for about 300,000 ACLs.
+const fileBytesMax = 32 << 20
+
+func readFile(path string) ([]byte, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	return readLimited(path, file)
+}
+
+func readLimited(name string, r io.Reader) ([]byte, error) {
+	content, err := io.ReadAll(io.LimitReader(r, fileBytesMax+1))
+	if len(content) > fileBytesMax {
+		return nil, fmt.Errorf("%s is larger than %d MiB; if it is the right file, split it", name, fileBytesMax>>20)
+	}
+	return content, err
 }
 
 // listFiles returns path, or the YAML files in it if it is a directory.
@@ -209,7 +229,7 @@ func (d *decoder) readRelative(path string) (string, error) {
 	if !filepath.IsAbs(path) {
 		path = filepath.Join(d.dir, path)
 	}
-	content, err := os.ReadFile(path)
+	content, err := readFile(path)
 	d.addToDigest(string(content))
 	// Some editors start a file with this byte order mark.
 	return strings.TrimPrefix(string(content), "\uFEFF"), err

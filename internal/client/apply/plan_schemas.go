@@ -213,7 +213,7 @@ func (sp *subjectPlanner) planSubject(ctx context.Context, s subject) error {
 		return nil
 	}
 	if settings.Mode != "" && settings.Mode != "READWRITE" {
-		return fmt.Errorf("its mode is %s; see: moldau schema config %s", settings.Mode, s.name)
+		return fmt.Errorf("its mode is %s; see: moldau schema config %s", settings.Mode, humanize.ShellWord(s.name))
 	}
 	c := &Change{Action: Update, Kind: "subject", Name: s.name, at: s.at}
 	if changesLevel {

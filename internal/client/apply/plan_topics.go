@@ -13,6 +13,7 @@ import (
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/client/ownership"
 	"github.com/moldau/moldau/internal/config"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
@@ -221,7 +222,7 @@ func (p *planner) checkReplicationFactors(ctx context.Context, existing []topic)
 				Message: fmt.Sprintf("topic %s has the replication factor %s, not %d",
 					t.name, current.Range(), declared.Min),
 				Hint: fmt.Sprintf("correct the file, or run: moldau topic alter %s --replication-factor %d",
-					t.name, declared.Min),
+					humanize.ShellWord(t.name), declared.Min),
 			})
 		}
 	}

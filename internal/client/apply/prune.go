@@ -15,6 +15,7 @@ import (
 	"github.com/moldau/moldau/internal/client/ownership"
 	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // The kinds of things that can be pruned, which means deleted because the files do not declare
@@ -127,7 +128,7 @@ func (p *planner) planQueueDeletion(name string) {
 	p.addChange(c, func(ctx context.Context, validateOnly bool) error {
 		_, err := queue.Delete(ctx, p.cluster.Admin, name, queue.DeleteOptions{ValidateOnly: validateOnly})
 		if errors.Is(err, queue.ErrHasRecords) {
-			hint := "to delete it anyway, run: moldau queue delete " + name + " --force"
+			hint := "to delete it anyway, run: moldau queue delete " + humanize.ShellWord(name) + " --force"
 			return &admin.Error{Message: err.Error(), Hint: hint}
 		}
 		// If the group is gone, another client was first, and the rest is planned again.

@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // Created is the result of Create.
@@ -214,7 +215,8 @@ func skippedRecordsWarning(spec Spec, started kadm.ShareOffsets) string {
 	for _, position := range started[spec.Topic] {
 		if position.StartOffset > 0 {
 			return fmt.Sprintf("the consumers of %s started before it was a queue, and skipped any older records; "+
-				"to deliver all records again, stop them and run: moldau group seek %[1]s --to start", spec.Name)
+				"to deliver all records again, stop them and run: moldau group seek %[1]s --to start",
+				humanize.ShellWord(spec.Name))
 		}
 	}
 	return ""
@@ -340,7 +342,8 @@ func checkTopic(ctx context.Context, cl *admin.Client, t topicSpec, mayExist boo
 	differs := func(property string, has, wanted any) error {
 		return &admin.Error{
 			Message: fmt.Sprintf("topic %s already exists with %s=%v, not %v", t.name, property, has, wanted),
-			Hint:    "existing topics are not changed; inspect it with: moldau topic describe " + t.name,
+			Hint: "existing topics are not changed; inspect it with: moldau topic describe " +
+				humanize.ShellWord(t.name),
 		}
 	}
 	if n := len(existing.Partitions); t.partitions != 0 && n != int(t.partitions) {

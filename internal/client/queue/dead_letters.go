@@ -13,6 +13,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/dlq"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
@@ -36,7 +37,8 @@ func FindDeadLetters(ctx context.Context, cl *admin.Client, q Queue) (DeadLetter
 	if name == "" {
 		return d, &admin.Error{
 			Message: fmt.Sprintf("queue %s has no dead-letter topic", q.Name),
-			Hint:    fmt.Sprintf("add one with: moldau queue create %s --topic TOPIC --use-existing", q.Name),
+			Hint: fmt.Sprintf("add one with: moldau queue create %s --topic TOPIC --use-existing",
+				humanize.ShellWord(q.Name)),
 		}
 	}
 	details, err := cl.TopicDetails(ctx, name)

@@ -106,7 +106,7 @@ func CheckGroupDeletion(ctx context.Context, cl *admin.Client, groups ...string)
 		}
 		_, err := Delete(ctx, cl, name, DeleteOptions{ValidateOnly: true})
 		if refusal, ok := errors.AsType[*admin.Error](err); ok && errors.Is(err, ErrHasRecords) {
-			hint := "to delete it anyway, run: moldau queue delete " + name + " --force"
+			hint := "to delete it anyway, run: moldau queue delete " + humanize.ShellWord(name) + " --force"
 			return &admin.Error{Message: refusal.Message, Hint: hint}
 		}
 		if err != nil {

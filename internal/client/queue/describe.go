@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/adminop"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
@@ -114,8 +115,11 @@ func newQueueDescription(q Queue) Description {
 	return Description{Queue: q, Partitions: []Partition{}, OldestLocks: []Lock{}, Problems: []string{}}
 }
 
-const heldBackAdvice = "The workers hold as many records as they may, and many more are ready. " +
-	"If a worker can handle more at once, run: moldau config set group %s moldau.queue.member.max.records=N"
+func heldBackAdvice(queue string) string {
+	return "The workers hold as many records as they may, and many more are ready. " +
+		"If a worker can handle more at once, run: moldau config set group " + humanize.ShellWord(queue) +
+		" moldau.queue.member.max.records=N"
+}
 
 // DescribeBacklog is Describe without the dead letters. It needs only DESCRIBE on the group and q.Topics.
 func DescribeBacklog(ctx context.Context, cl *admin.Client, q Queue, now time.Time) Description {
@@ -137,7 +141,7 @@ func DescribeBacklog(ctx context.Context, cl *admin.Client, q Queue, now time.Ti
 		d.add(*p.Backlog)
 		d.IsPaused = d.IsPaused || p.isPaused
 		if p.isHeldBack {
-			d.Advice = fmt.Sprintf(heldBackAdvice, q.Name)
+			d.Advice = heldBackAdvice(q.Name)
 		}
 		for _, lock := range p.locks {
 			d.OldestLocks = append(d.OldestLocks, Lock{Topic: p.Topic, Partition: p.Partition, QueueLock: lock})

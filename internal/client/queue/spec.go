@@ -17,6 +17,7 @@ import (
 
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/config"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
@@ -76,7 +77,7 @@ func (s Spec) resolveTopics(current []admin.ConfigEntry, started kadm.ShareOffse
 			Message: fmt.Sprintf("group %s already has %s=%s, not %s",
 				s.Name, topicsKey, strings.Join(declared, ","), s.Topic),
 			Hint: fmt.Sprintf("name that topic with --topic if it is right, or run: moldau config set group %s %s=%s",
-				s.Name, topicsKey, s.Topic),
+				humanize.ShellWord(s.Name), humanize.ShellWord(topicsKey), humanize.ShellWord(s.Topic)),
 		}
 	}
 	return s, nil
@@ -179,7 +180,8 @@ func (s Spec) missingConfigs(effective []admin.ConfigEntry) (map[string]*string,
 		default:
 			return nil, &admin.Error{
 				Message: fmt.Sprintf("group %s already has %s=%s, not %s", s.Name, key, value, given[key]),
-				Hint:    fmt.Sprintf("change it with: moldau config set group %s %s=%s", s.Name, key, given[key]),
+				Hint: fmt.Sprintf("change it with: moldau config set group %s %s=%s", humanize.ShellWord(s.Name),
+					humanize.ShellWord(key), humanize.ShellWord(given[key])),
 			}
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // TopicsToConsume returns the requested topics of a queue, or all that it declares in its config
@@ -54,7 +55,8 @@ func (q Queue) SelectTopics(requested []string) ([]string, error) {
 		if len(declared) > 0 && !slices.Contains(declared, topic) {
 			return nil, &admin.Error{
 				Message: fmt.Sprintf("queue %s consumes %s, not %s", q.Name, strings.Join(declared, ", "), topic),
-				Hint:    fmt.Sprintf("add it with: moldau queue create %s --topic %s --use-existing", q.Name, topic),
+				Hint: fmt.Sprintf("add it with: moldau queue create %s --topic %s --use-existing",
+					humanize.ShellWord(q.Name), humanize.ShellWord(topic)),
 			}
 		}
 	}
@@ -113,7 +115,8 @@ func ExplainJoin(ctx context.Context, cl *admin.Client, group string, err error)
 	}
 	return &admin.Error{
 		Message: fmt.Sprintf("%s is a queue, not a consumer group", group),
-		Hint:    fmt.Sprintf("consume it with: moldau queue work %s -- cat; or only look, without --group", group),
-		Err:     err,
+		Hint: fmt.Sprintf("consume it with: moldau queue work %s -- cat; or only look, without --group",
+			humanize.ShellWord(group)),
+		Err: err,
 	}
 }

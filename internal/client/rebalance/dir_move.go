@@ -10,6 +10,7 @@ import (
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/config"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // DirMove moves replicas of one topic between the log directories of a broker (KIP-113).
@@ -46,7 +47,7 @@ func CheckDirMove(ctx context.Context, cl *admin.Client, m *DirMove) error {
 	if missing := without(m.Partitions, present); len(missing) > 0 {
 		return &admin.Error{
 			Message: fmt.Sprintf("broker %d has no replica of %s-%d", m.Broker, m.Topic, missing[0]),
-			Hint:    "see: moldau topic describe " + m.Topic,
+			Hint:    "see: moldau topic describe " + humanize.ShellWord(m.Topic),
 		}
 	}
 	dir, ok := config.FindLogDir(paths, m.Dir)
@@ -95,7 +96,7 @@ func MoveBetweenDirs(ctx context.Context, cl *admin.Client, m DirMove, onProgres
 	}
 	return &admin.Error{
 		Message: fmt.Sprintf("broker %d has stopped moving replicas to %s before all had arrived", m.Broker, m.Dir),
-		Hint:    "the move was cancelled or has failed; see: moldau debug logs --node " + fmt.Sprint(m.Broker),
+		Hint:    fmt.Sprintf("the move was cancelled or has failed; see: moldau debug logs --node %d", m.Broker),
 	}
 }
 

@@ -154,7 +154,7 @@ func PlanReplicationFactor(ctx context.Context, cl *admin.Client, topics []strin
 				Message: fmt.Sprintf("topic %s has min.insync.replicas=%d, which %s cannot satisfy",
 					p.Topic, minISR[p.Topic], humanize.Plural(int64(factor), "replica")),
 				Hint: fmt.Sprintf("if fewer copies are acceptable, first run: "+
-					"moldau topic alter %s -c min.insync.replicas=%d", p.Topic, factor),
+					"moldau topic alter %s -c min.insync.replicas=%d", humanize.ShellWord(p.Topic), factor),
 			}
 		default:
 			wanted[i].Factor = factor
@@ -277,7 +277,7 @@ func explainPlacementError(err error) error {
 			Err:     err,
 			Hint: fmt.Sprintf("add a broker, or use fewer replicas: "+
 				"moldau topic alter %s --replication-factor N (brokers that are cordoned or down do not count)",
-				e.Topic),
+				humanize.ShellWord(e.Topic)),
 		}
 	}
 	return err

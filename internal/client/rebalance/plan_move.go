@@ -124,7 +124,8 @@ func (a *assignment) checkReplicas(p placement.Partition, replicas []int32, read
 	return &admin.Error{
 		Message: fmt.Sprintf("%v would have %s, but min.insync.replicas is %d",
 			name, humanize.Plural(int64(running), "running replica"), minISR),
-		Hint: "name more brokers, or first lower min.insync.replicas with: moldau topic alter " + p.Topic,
+		Hint: "name more brokers, or first lower min.insync.replicas with: moldau topic alter " +
+			humanize.ShellWord(p.Topic),
 	}
 }
 

@@ -69,7 +69,8 @@ func Accept(ctx context.Context, cl *admin.Client, a *Application, opt AcceptOpt
 	if len(offsets) == 0 {
 		return result, &admin.Error{
 			Message: fmt.Sprintf("cannot accept: application %s has no committed offsets", name),
-			Hint:    fmt.Sprintf("set them first with: moldau group seek %s --topic TOPIC --to end", name),
+			Hint: fmt.Sprintf("set them first with: moldau group seek %s --topic TOPIC --to end",
+				humanize.ShellWord(name)),
 		}
 	}
 	if opt.DeletedRows != "" && offsets[opt.DeletedRows] == nil {

@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/streamstopic"
 )
 
@@ -95,7 +96,7 @@ func Load(ctx context.Context, cl *admin.Client, name string, now time.Time) (*A
 	if p := a.Group.Protocol; p != "" && libraryOf(a.Group.Type, p) == "" {
 		return nil, &admin.Error{
 			Message: fmt.Sprintf("%s is a plain consumer group (assignor %s), not a streams application", name, p),
-			Hint:    "moldau group describe " + name,
+			Hint:    "moldau group describe " + humanize.ShellWord(name),
 		}
 	}
 	if err := loadTopology(ctx, cl, a); err != nil {

@@ -62,7 +62,7 @@ func Reset(ctx context.Context, cl *admin.Client, a *Application, o ResetOptions
 			Message: fmt.Sprintf("cannot reset: application %s is running (%s)",
 				name, humanize.Plural(int64(n), "member")),
 			Hint: "stop all instances, and use --force to remove killed ones before their sessions time out; " +
-				"list members with: moldau streams describe " + name,
+				"list members with: moldau streams describe " + humanize.ShellWord(name),
 		}
 	}
 	var err error

@@ -22,6 +22,7 @@ import (
 
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/config"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -215,7 +216,7 @@ func (l *Listing) DescribeUndo(d *Deletion) string {
 	if len(d.Missing) > 0 {
 		what = "a part of it"
 	}
-	command := "moldau topic undelete " + d.Topic
+	command := "moldau topic undelete " + humanize.ShellWord(d.Topic)
 	if len(l.Of(d.Topic)) > 1 {
 		command += " --id " + d.ID
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/config"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/adminop"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
@@ -72,7 +73,7 @@ func (l *Listing) choose(all []*Deletion, topic, id string) (*Deletion, error) {
 	if len(found) > 1 {
 		return nil, &admin.Error{
 			Message: fmt.Sprintf("%d deletions of topic %s can be undone", len(found), topic),
-			Hint:    "choose one with --id, from: moldau topic list --deleted " + topic,
+			Hint:    "choose one with --id, from: moldau topic list --deleted " + humanize.ShellWord(topic),
 		}
 	}
 	message := "the brokers have no deleted records of topic " + topic
@@ -97,13 +98,13 @@ func abandonedError(topic string) error {
 	return &admin.Error{
 		Message: fmt.Sprintf("topic %s has a part of the records, from an unfinished undelete", topic),
 		Hint: fmt.Sprintf("to use it as it is, run: moldau topic alter %s --delete-config %s --delete-config %s",
-			topic, config.UndeleteSourceKey, config.UndeleteProducerKey),
+			humanize.ShellWord(topic), config.UndeleteSourceKey, config.UndeleteProducerKey),
 	}
 }
 
 // command returns the command line that undeletes d.
 func (d *Deletion) command() string {
-	return fmt.Sprintf("moldau topic undelete %s --id %s", d.Topic, d.ID)
+	return fmt.Sprintf("moldau topic undelete %s --id %s", humanize.ShellWord(d.Topic), humanize.ShellWord(d.ID))
 }
 
 // checkName returns an error unless a new topic can get the records under the name j.As.

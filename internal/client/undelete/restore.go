@@ -18,6 +18,7 @@ import (
 
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/adminop"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
@@ -175,7 +176,8 @@ func (r *restorer) chooseDeletion(topic string) (*Deletion, error) {
 		if r.listing.isRestored(topic) && !slices.ContainsFunc(all, isOfRecords) {
 			return nil, &admin.Error{
 				Message: fmt.Sprintf("topic %s has already been restored", topic),
-				Hint:    "for another topic of that name, add its --id from: moldau topic list --deleted " + topic,
+				Hint: "for another topic of that name, add its --id from: moldau topic list --deleted " +
+					humanize.ShellWord(topic),
 			}
 		}
 		topics := slices.DeleteFunc(slices.Clone(all), isOfRecords)

@@ -15,6 +15,7 @@ import (
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/client/recordjson"
 	"github.com/moldau/moldau/internal/connector"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/partitioning"
 	"github.com/moldau/moldau/streams/serde/registry"
@@ -76,7 +77,7 @@ func (ds *destinations) describe(ctx context.Context, topic string, earlier *des
 	if errors.Is(err, kerr.UnknownTopicOrPartition) && !existed { // otherwise a new session makes sure
 		return &destination{absence: &admin.Error{
 			Message: fmt.Sprintf("the topic %s does not exist", topic),
-			Hint:    "create it with: moldau topic create " + topic,
+			Hint:    "create it with: moldau topic create " + humanize.ShellWord(topic),
 		}}, nil
 	}
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/connector"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 const (
@@ -102,7 +103,8 @@ func (p *Pipe) explainFetchError(failed kgo.FetchError) error {
 	_, isTruncated := errors.AsType[*kgo.ErrDataLoss](failed.Err)
 	if isTruncated || errors.Is(failed.Err, kerr.OffsetOutOfRange) {
 		hint := fmt.Sprintf("to accept that, choose where to continue, as in: "+
-			"moldau group seek %s --to start --topic %s:%d", p.group(), failed.Topic, failed.Partition)
+			"moldau group seek %s --to start --topic %s:%d", humanize.ShellWord(p.group()),
+			humanize.ShellWord(failed.Topic), failed.Partition)
 		return connector.Stopf(hint, "partition %d of %s has lost the records at which the pipe would continue",
 			failed.Partition, failed.Topic)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/client/recordjson"
 	"github.com/moldau/moldau/internal/connector"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/streams/serde"
 )
 
@@ -174,7 +175,8 @@ func (t *transformer) reject(ctx context.Context, source *kgo.Record, cause erro
 // stopAt returns the error that ends a pipe at a record.
 func (p *Pipe) stopAt(r *kgo.Record, cause error) error {
 	hint := fmt.Sprintf("correct the pipe, add --rejects TOPIC, or skip the record with: "+
-		"moldau group seek %s --to %d --topic %s:%d", p.group(), r.Offset+1, r.Topic, r.Partition)
+		"moldau group seek %s --to %d --topic %s:%d", humanize.ShellWord(p.group()), r.Offset+1,
+		humanize.ShellWord(r.Topic), r.Partition)
 	if errors.Is(cause, recordjson.ErrTombstone) {
 		hint = "select records with --filter, test for .value == null in the mapping, or add --drop-tombstones"
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/moldau/moldau/internal/config"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/staterecord"
@@ -100,7 +101,8 @@ func (a *attacher) check() (map[string]string, *apiError) {
 		return nil, apiErrorf(errcode.InvalidRequest, "the next producer ID %d is out of range", a.req.NextProducerID)
 	case a.im.RemoteTombstone(id) != nil && a.im.DeletedTopic(id) != nil:
 		return nil, apiErrorf(errcode.InvalidRequest,
-			"this cluster has deleted the topic: restore it with 'moldau topic undelete %.260s'", name)
+			"this cluster has deleted the topic: restore it with 'moldau topic undelete %.260s'",
+			humanize.ShellWord(name))
 	case a.im.RemoteTombstone(id) != nil:
 		return nil, apiErrorf(errcode.InvalidRequest,
 			"the topic with the ID %s was deleted from this cluster, which is removing its objects", id)

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/moldau/moldau/internal/config"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // TopicSettings is what decides the behaviour of a topic in one cluster.
@@ -67,7 +68,7 @@ func compareSettings(source, local TopicSettings, defaults []config.Layers) (dif
 			differences = append(differences, fmt.Sprintf("the default of %[1]s is %[2]s in the source "+
 				"and %[3]s here; run 'moldau config set broker %[4]s=%[2]s' "+
 				"before a tool such as Terraform removes %[1]s from these topics",
-				c.Name, c.Value, ownDefault, brokerKey))
+				c.Name, humanize.ShellWord(c.Value), ownDefault, humanize.ShellWord(brokerKey)))
 		}
 	}
 	return differences

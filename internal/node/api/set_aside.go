@@ -9,6 +9,7 @@ import (
 	"github.com/moldau/moldau/internal/config"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/replica"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/node/listener/server"
 	"github.com/moldau/moldau/internal/proto/adminop"
 	"github.com/moldau/moldau/internal/proto/ident"
@@ -90,7 +91,7 @@ func (h *Handlers) readSetAside(c *server.Call, req wire.SetAsideRequest) (none 
 	}
 	if setAside.Topic == ident.MetadataTopic {
 		return none, errors.New("a metadata log holds credentials and is not exported; read it on the node with: " +
-			"moldau log dump " + setAside.Dir)
+			"moldau log dump " + humanize.ShellWord(setAside.Dir))
 	}
 	h.auditRequest(c, "topic", setAside.Topic,
 		"export the records that were set aside in %s, from byte %d of segment %d",

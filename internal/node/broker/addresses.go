@@ -10,6 +10,7 @@ import (
 	"github.com/moldau/moldau/internal/config"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/staterecord"
 )
 
@@ -80,7 +81,8 @@ func (b *Broker) logClientAddresses() {
 	// restart.
 	if mapped := b.cluster.Image().Config(self)[config.MappedListenersKey]; mapped != "" {
 		b.logger.Warn(config.MappedListenersKey+" from an earlier run replaces advertised.listeners; "+
-			"if the port mapping has changed, set or delete it with 'moldau config set broker "+self.Name+"'",
+			"if the port mapping has changed, set or delete it with 'moldau config set broker "+
+			humanize.ShellWord(self.Name)+"'",
 			"addresses", mapped)
 		return
 	}

@@ -69,7 +69,7 @@ func (b *Broker) nodeUserNotes(im *metadata.Image) (notes []string) {
 		if hasPassword {
 			notes = append(notes, fmt.Sprintf("the SCRAM user %q has the name of a node's certificate, so its "+
 				"password gives the permissions of that node; if you did not create it, run: "+
-				"moldau user delete %[1]q", user))
+				"moldau user delete %[2]s", user, humanize.ShellWord(user)))
 		}
 	}
 	return slices.Compact(notes)

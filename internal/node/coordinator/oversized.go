@@ -3,6 +3,8 @@ package coordinator
 import (
 	"fmt"
 	"time"
+
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 const (
@@ -26,7 +28,7 @@ func (c *Coordinator[M, R]) reportOversized(topic string, first R, limit int) {
 	}
 	warning := fmt.Sprintf("the group %.300q cannot rebalance, because its subscriptions and assignments exceed "+
 		"%d bytes; split the group, or run: moldau topic alter %s -c max.message.bytes=%d",
-		group, limit, topic, 2*limit)
+		group, limit, humanize.ShellWord(topic), 2*limit)
 	isKnown := len(c.Warnings()) > 0
 	c.oversized.Store(&oversizedOutput{warning: warning, at: c.opt.Env.Clock.Now()})
 	if !isKnown {

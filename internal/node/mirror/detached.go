@@ -6,6 +6,7 @@ import (
 
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/mirrortask"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/staterecord"
 	"github.com/moldau/moldau/internal/proto/wire"
@@ -79,7 +80,7 @@ func (t *task) describeRecreated() (texts []string) {
 func (t *task) recreatedError(topic *metadata.Topic) error {
 	return invalidf("the source has recreated the topic %s; if that was a mistake, restore it there with "+
 		"`topic undelete`; otherwise it is not copied until you drop the old copy: moldau mirror resync %s %[1]s",
-		topic.Name, t.mirror.Name)
+		humanize.ShellWord(topic.Name), humanize.ShellWord(t.mirror.Name))
 }
 
 // noteDetached remembers the detached topics for the status.

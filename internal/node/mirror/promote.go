@@ -11,6 +11,7 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/mirrortask"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/mirrorctl"
 	"github.com/moldau/moldau/internal/proto/staterecord"
 	"github.com/moldau/moldau/internal/proto/wire"
@@ -124,7 +125,7 @@ func (p *promotion) selectAttached(source *sourceCluster, topics []*metadata.Top
 		if reason != "" {
 			return nil, invalidf("%s cannot be promoted, because %s; to make the old copy writable, run: "+
 				"moldau mirror failover %s %[1]s --allow-inconsistent",
-				topic.Name, mirrortask.DescribeReason(reason), p.mirror.Name)
+				humanize.ShellWord(topic.Name), mirrortask.DescribeReason(reason), humanize.ShellWord(p.mirror.Name))
 		}
 	}
 	return topics, nil

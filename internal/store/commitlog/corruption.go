@@ -10,6 +10,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
@@ -52,7 +53,7 @@ type Corruption struct {
 func (c *Corruption) Error() string {
 	return fmt.Sprintf("corrupt from offset %d, %s at byte %d: %s; earlier records are served, appends are "+
 		"rejected and nothing was deleted. Stop the broker and run: moldau log repair %s",
-		c.Offset, c.File, c.Byte, c.Reason, filepath.Dir(c.File))
+		c.Offset, c.File, c.Byte, c.Reason, humanize.ShellWord(filepath.Dir(c.File)))
 }
 
 // Unwrap returns ErrCorrupt.

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/offsetmeta"
 	"github.com/moldau/moldau/streams/internal/cluster"
@@ -246,12 +247,12 @@ func (e *MismatchError) Error() string {
 	if e.isLostState {
 		advice = "Start each instance once: one with the rows refills the changelog. Failing that, stop them"
 	}
-	reset := e.application
+	reset := []string{e.application}
 	if len(e.Unproven) > 0 {
-		reset += " --delete " + strings.Join(e.Unproven, ",")
+		reset = append(reset, "--delete", strings.Join(e.Unproven, ","))
 	}
 	return fmt.Sprintf("%s. %s and run `moldau streams reset %s` (`moldau streams accept %s` continues with "+
-		"possibly wrong results)", e.cause, advice, reset, e.application)
+		"possibly wrong results)", e.cause, advice, humanize.ShellWords(reset), humanize.ShellWord(e.application))
 }
 
 // Permanent tells cluster.IsRetriable that another attempt does not help.

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // Format says how the records of a changelog are to be read. An empty field is unknown, and is
@@ -81,7 +83,7 @@ func (s *Spec) ChangeRemedy(changelog string) string {
 	if !s.Changelog {
 		return remedy
 	}
-	remedy += fmt.Sprintf(", and later run `moldau topic delete %s`", changelog)
+	remedy += fmt.Sprintf(", and later run `moldau topic delete %s`", humanize.ShellWord(changelog))
 	if hasWindows := s.TimeSuffixLen > 0 || s.SegmentInterval > 0; hasWindows {
 		return remedy
 	}

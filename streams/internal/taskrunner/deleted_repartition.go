@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
@@ -41,7 +41,8 @@ func (i *Instance) checkRepartitionTopicsExist(ctx context.Context, offsets []cl
 	return public(fmt.Errorf("the state does not match the input position: repartition topic %s was deleted, and "+
 		"with it the offsets that say which input the stores contain. Restore it and any deleted changelogs, which "+
 		"`moldau topic list --deleted` shows, with `moldau topic undelete %s`. If that is no longer possible, process "+
-		"the input again with `moldau streams reset %s`", deleted[0], strings.Join(deleted, " "), i.config.Application))
+		"the input again with `moldau streams reset %s`", deleted[0], humanize.ShellWords(deleted),
+		humanize.ShellWord(i.config.Application)))
 }
 
 // continuesEarlierRun reports whether a topology with the same sources has processed input that feeds state.

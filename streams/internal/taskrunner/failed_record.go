@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/offsetmeta"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
@@ -87,12 +88,13 @@ func (t *Task) startedFromOwnOffset(p moldau.TopicPartition) bool {
 // skipCommand returns the command line that lets the application skip the current record of in.
 func (i *Instance) skipCommand(in *Input) string {
 	return fmt.Sprintf("moldau streams skip %s --topic %s --partition %d --offset %d",
-		i.config.Application, in.Topic, in.Partition, in.Offset)
+		humanize.ShellWord(i.config.Application), humanize.ShellWord(in.Topic), in.Partition, in.Offset)
 }
 
 // skipRangeCommand returns the command line that lets it skip all records that fail in the topic of in.
 func (i *Instance) skipRangeCommand(in *Input) string {
-	return fmt.Sprintf("moldau streams skip %s --topic %s --to end", i.config.Application, in.Topic)
+	return fmt.Sprintf("moldau streams skip %s --topic %s --to end", humanize.ShellWord(i.config.Application),
+		humanize.ShellWord(in.Topic))
 }
 
 // hasSkips reports whether `moldau streams skip` has named a record of the task.

@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/store"
 	"github.com/moldau/moldau/streams/serde"
@@ -115,7 +116,8 @@ func (i *Instance) withRemedy(err error, f Failure) error {
 		return fmt.Errorf("%w (set Config.OnFailure to continue after such a failure)", err)
 	}
 	remedy := fmt.Sprintf("inspect the record with `moldau consume %s --partition %d --from %d --max 1`; to continue "+
-		"without it, stop all instances and run `%s`", f.In.Topic, f.In.Partition, f.In.Offset, i.skipCommand(f.In))
+		"without it, stop all instances and run `%s`", humanize.ShellWord(f.In.Topic), f.In.Partition, f.In.Offset,
+		i.skipCommand(f.In))
 	remedy += fmt.Sprintf(", or `%s` for all records so far that fail", i.skipRangeCommand(f.In))
 	if !hasHandler {
 		remedy += "; set Config.OnFailure to skip such records or send them to a dead letter topic"

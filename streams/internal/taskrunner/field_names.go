@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/offsetmeta"
 )
 
@@ -74,7 +75,7 @@ func (i *Instance) checkFieldNames(ctx context.Context, offsets []committedOffse
 	return fmt.Errorf("a JSON field seems to be renamed, which would lose its values: %s. To accept the loss, or to "+
 		"roll back an accepted change, stop all instances and run `moldau streams accept %s --fields`. "+
 		"A repartition topic loses nothing if `moldau streams lag` then shows none for it",
-		strings.Join(renames, "; "), i.config.Application)
+		strings.Join(renames, "; "), humanize.ShellWord(i.config.Application))
 }
 
 // committedFields returns the fields that a task of sub has last committed for a subject, or nil.

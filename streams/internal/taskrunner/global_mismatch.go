@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/offsetmeta"
 	"github.com/moldau/moldau/streams/internal/cluster"
@@ -29,7 +30,7 @@ func (e *globalMismatchError) Error() string {
 	}
 	if e.isRecreated {
 		remedy = fmt.Sprintf("Run `moldau streams accept %s --global-tables` once the topic has its records, and "+
-			"start again", e.application)
+			"start again", humanize.ShellWord(e.application))
 	}
 	return fmt.Sprintf("the global table of topic %s no longer matches it: partition %d cannot continue at offset %d, "+
 		"because %s. %s", e.at.Topic, e.at.Partition, e.at.Offset, e.reason, remedy)
@@ -108,7 +109,8 @@ func (g *globals) checkTopicID(ctx context.Context, t *GlobalTable) error {
 		if isRecreated {
 			return fmt.Errorf("the topic was deleted and recreated after the offset of %v was committed, so joins "+
 				"may miss rows. Once the topic has its records, stop all instances and run "+
-				"`moldau streams accept %s --global-tables`", o.TopicPartition, i.config.Application)
+				"`moldau streams accept %s --global-tables`", o.TopicPartition,
+				humanize.ShellWord(i.config.Application))
 		}
 	}
 	return nil

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
@@ -163,7 +163,7 @@ func (i *Instance) checkExternalTopics(ctx context.Context) error {
 	}
 	return fmt.Errorf("missing input or output topics; create them first, for example with `moldau topic create %s "+
 		"-p 4`, unless `moldau topic list --deleted` shows that they can be undeleted",
-		strings.Join(missing, " "))
+		humanize.ShellWords(missing))
 }
 
 // missingTopicWait is how long a topic may be missing at startup. It may have just been created

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/internal/proto/offsetmeta"
 	"github.com/moldau/moldau/streams/internal/cluster"
@@ -179,7 +180,8 @@ func (p *inputPartition) checkTombstones() error {
 	return public(fmt.Errorf("the table of topic %s may have missed deletions: compaction has removed unread records "+
 		"of %v after offset %d, and %s. To get rid of deleted rows, %s. To continue although they may remain, "+
 		"stop all instances and run `moldau streams accept %s --deleted-rows %[1]s`",
-		topic, p.queue.TopicPartition, p.position, cause, i.replacementRemedy(topic), i.config.Application))
+		humanize.ShellWord(topic), p.queue.TopicPartition, p.position, cause, i.replacementRemedy(topic),
+		humanize.ShellWord(i.config.Application)))
 }
 
 // replacementRemedy says how to replace the rows that derive from a topic. Without LoadFirst, the records
@@ -192,5 +194,6 @@ func (i *Instance) replacementRemedy(topic string) string {
 	}
 	return fmt.Sprintf("stop all instances, run `moldau group seek %[2]s --topic %[3]s --to start` and `moldau "+
 		"streams accept %[2]s`, and start a version in which the table %[1]s has a new name in "+
-		"streams.Materialized and the option streams.LoadFirst()", tables[at].Store, i.config.Application, topic)
+		"streams.Materialized and the option streams.LoadFirst()", tables[at].Store,
+		humanize.ShellWord(i.config.Application), humanize.ShellWord(topic))
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/offsetmeta"
 	"github.com/moldau/moldau/internal/proto/streamstopic"
 	"github.com/moldau/moldau/streams/internal/cluster"
@@ -82,7 +83,8 @@ func (i *Instance) checkStoreKeepsInput(
 		"a repartition topic, so its records would now come from %s. If the keys and the partition count are "+
 		"unchanged, and all producers hash with murmur2 (librdkafka's default does not), stop all instances and run "+
 		"`moldau streams accept %s`. Otherwise %s",
-		spec.Name, strings.Join(inputs, ", "), i.config.Application, spec.ChangeRemedy(i.changelog(spec.Name))))
+		spec.Name, strings.Join(inputs, ", "), humanize.ShellWord(i.config.Application),
+		spec.ChangeRemedy(i.changelog(spec.Name))))
 }
 
 func (i *Instance) hasChangelogRecords(ctx context.Context, store string) (bool, error) {
@@ -132,7 +134,8 @@ func (i *Instance) checkRemovedTopicsAreDrained(ctx context.Context, offsets []c
 
 // commandToDelete returns the command that deletes an internal topic of the version that has run last.
 func (i *Instance) commandToDelete(topic string) string {
-	return fmt.Sprintf("`moldau topic delete %s --allow-breaking %s`", topic, i.config.Application)
+	return fmt.Sprintf("`moldau topic delete %s --allow-breaking %s`", humanize.ShellWord(topic),
+		humanize.ShellWord(i.config.Application))
 }
 
 // removedTopics returns the repartition topics that the plan removes from the topology that has run

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // SortStoreSuffix follows the name of an input topic in that of the store which sorts it.
@@ -43,8 +45,9 @@ func (i *Instance) checkRemovedSortsAreEmpty(offsets []committedOffset) error {
 func (i *Instance) commandsToForgetSort(topic string, isRead bool) string {
 	application := i.config.Application
 	if !isRead {
-		return fmt.Sprintf("`moldau group delete %s --topic %s`", application, topic)
+		return fmt.Sprintf("`moldau group delete %s --topic %s`", humanize.ShellWord(application),
+			humanize.ShellWord(topic))
 	}
 	return fmt.Sprintf("`moldau group seek %s --file` with the lines of `moldau group offsets %[1]s` for %s, "+
-		"and then `moldau streams accept %[1]s`", application, topic)
+		"and then `moldau streams accept %[1]s`", humanize.ShellWord(application), topic)
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/offsetmeta"
 )
 
@@ -77,7 +78,7 @@ func (i *Instance) grownInputError(topic string, from, to int32) error {
 	remedy := i.addedPartitionsRemedy()
 	if i.isInternal(topic) {
 		remedy = fmt.Sprintf("follow the guide \"Carry state into a new application\" or, if no input has expired, "+
-			"run `moldau streams reset %s`", i.config.Application)
+			"run `moldau streams reset %s`", humanize.ShellWord(i.config.Application))
 	}
 	return fmt.Errorf("the state does not match the input: topic %s has grown from %d to %d partitions, "+
 		"so keys no longer reach the tasks that have their state; %s", topic, from, to, remedy)
@@ -150,5 +151,5 @@ func (t *Task) fitPartitionCounts() {
 // Older records stay in the partitions of the old count, so a reset alone is not enough.
 func (i *Instance) addedPartitionsRemedy() string {
 	return fmt.Sprintf("call Builder.RepartitionInputs, and follow the guide \"Carry state into a new application\" "+
-		"or, if no input has expired, run `moldau streams reset %s`", i.config.Application)
+		"or, if no input has expired, run `moldau streams reset %s`", humanize.ShellWord(i.config.Application))
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/offsetmeta"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/store"
@@ -61,7 +62,8 @@ func (i *Instance) replacedFieldsError(table InputTable, vanished, appeared fiel
 	return fmt.Errorf("the table of topic %s has lost %v and gained %v, which its stored rows lack. "+
 		"If the topic's earlier records have the new fields, %s. If they do not, stop all instances and run "+
 		"`moldau streams accept %s --fields`. If a field was only renamed in Go, give it the tag %s",
-		table.Topic, vanished, appeared, i.reloadRemedy(table), i.config.Application, vanished.tags())
+		table.Topic, vanished, appeared, i.reloadRemedy(table), humanize.ShellWord(i.config.Application),
+		vanished.tags())
 }
 
 // reloadRemedy says how to read the topic of a table again.
@@ -71,5 +73,5 @@ func (i *Instance) reloadRemedy(table InputTable) string {
 	}
 	return fmt.Sprintf("load the table again, which also repeats the output of those records: stop all instances, "+
 		"and run `moldau group seek %[1]s --topic %[2]s --to start` and `moldau streams accept %[1]s`",
-		i.config.Application, table.Topic)
+		humanize.ShellWord(i.config.Application), humanize.ShellWord(table.Topic))
 }

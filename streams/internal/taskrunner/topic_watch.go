@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
@@ -185,15 +186,16 @@ var errPatternTopicDeleted = errors.New("a topic that matches a pattern was dele
 func (w *topicWatch) deletionError(topic, problem string) error {
 	i := w.instance
 	remedy := fmt.Sprintf("Make sure that it exists, for example with `moldau topic undelete %s` or "+
-		"`moldau topic create %[1]s`, and start the application again", topic)
+		"`moldau topic create %[1]s`, and start the application again", humanize.ShellWord(topic))
 	isOfTopic := func(p moldau.TopicPartition) bool { return p.Topic == topic }
 	switch {
 	case slices.ContainsFunc(i.changelogs(i.allTasks()), isOfTopic):
 		remedy = fmt.Sprintf("Restore it with `moldau topic undelete %s`. Or keep the state directories and start "+
-			"the instances again, which refills the changelog from them", topic)
+			"the instances again, which refills the changelog from them", humanize.ShellWord(topic))
 	case i.isInternal(topic):
 		remedy = fmt.Sprintf("Stop all instances, and restore it with `moldau topic undelete %s`. If that is no "+
-			"longer possible, process the input again with `moldau streams reset %s`", topic, i.config.Application)
+			"longer possible, process the input again with `moldau streams reset %s`", humanize.ShellWord(topic),
+			humanize.ShellWord(i.config.Application))
 	}
 	err := fmt.Errorf("topic %s %s while the application was running. %s", topic, problem, remedy)
 	return deletedTopicError{err}

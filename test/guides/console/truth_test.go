@@ -78,7 +78,7 @@ func TestSilentNodeIsNoticed(t *testing.T) {
 	if took := time.Since(frozen); took > 15*time.Second {
 		t.Errorf("the notice has taken %v", took)
 	}
-	b.await(`() => getComputedStyle(document.querySelector('.content')).opacity < 1`)
+	b.await(`() => getComputedStyle(document.querySelector('.content')).filter === 'grayscale(1)'`)
 	b.click("Topics")
 	b.see("has not answered yet")
 	proxy.fault.Store(nil)

@@ -128,5 +128,5 @@ func (f *feed) migratedRemedy(r *kgo.Record) string {
 		table = postgres.ParseTopicPart(schema) + "." + postgres.ParseTopicPart(name)
 	}
 	return fmt.Sprintf("If the table is already migrated, run `moldau pg resync %s --tables %s`.",
-		source, humanize.ShellWord(table))
+		humanize.ShellWord(source), humanize.ShellWord(table))
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/moldau/moldau/internal/client/schemas"
 	"github.com/moldau/moldau/internal/connector"
 	"github.com/moldau/moldau/internal/connector/postgres"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 var errSchemaRejected = errors.New("the registry has rejected a schema")
@@ -99,7 +100,8 @@ func (s *Source) register(ctx context.Context, records ...*avroRecord) error {
 				Err:     errSchemaRejected,
 			}
 			if rejection.StatusCode == http.StatusConflict {
-				rejected.Hint = fmt.Sprintf("run: moldau schema config %s --compatibility NONE", r.subject)
+				rejected.Hint = fmt.Sprintf("run: moldau schema config %s --compatibility NONE",
+					humanize.ShellWord(r.subject))
 			}
 			return rejected
 		}

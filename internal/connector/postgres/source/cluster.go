@@ -19,6 +19,7 @@ import (
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/connector"
 	"github.com/moldau/moldau/internal/connector/postgres"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/connectorname"
 )
 
@@ -98,7 +99,11 @@ func (t *topicInfo) requireConfigs(required map[string]*string) postgres.Finding
 	if wanted == nil {
 		return nil
 	}
-	return postgres.Findings{problem("run: moldau topic alter "+t.name+" -c "+strings.Join(wanted, " -c "),
+	arguments := []string{t.name}
+	for _, setting := range wanted {
+		arguments = append(arguments, "-c", setting)
+	}
+	return postgres.Findings{problem("run: moldau topic alter "+humanize.ShellWords(arguments),
 		"the topic %s has %s, which can lose records", t.name, strings.Join(actual, ", "))}
 }
 
@@ -231,7 +236,8 @@ func (c *cluster) setConfig(ctx context.Context, topic, key, value string) error
 	results, err := c.kadm.AlterTopicConfigs(ctx, []kadm.AlterConfig{{Name: key, Value: &value}}, topic)
 	for _, r := range results {
 		if r.Err != nil && !kerr.IsRetriable(r.Err) {
-			return connector.Stopf(fmt.Sprintf("run: moldau topic alter %s -c %s=%s", topic, key, value),
+			return connector.Stopf(fmt.Sprintf("run: moldau topic alter %s -c %s=%s", humanize.ShellWord(topic),
+				humanize.ShellWord(key), humanize.ShellWord(value)),
 				"cannot set %s of the topic %s: %s", key, topic, cmp.Or(r.ErrMessage, r.Err.Error()))
 		}
 		err = cmp.Or(err, r.Err)

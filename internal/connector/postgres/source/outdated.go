@@ -100,7 +100,8 @@ func (s *Source) dismissalHint(t *table) string {
 	if !t.isOutdated() {
 		return ""
 	}
-	return "if no consumer needs the old rows, use `moldau pg dismiss " + s.Runner.Name + " --tables " +
+	return "if no consumer needs the old rows, use `moldau pg dismiss " + humanize.ShellWord(s.Runner.Name) +
+		" --tables " +
 		humanize.ShellWord(t.Name.String()) + "`; otherwise, "
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/connector"
 	"github.com/moldau/moldau/internal/connector/postgres"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // errStateChanged ends a session because somebody else has changed one of its topics, as
@@ -190,7 +191,8 @@ func (s *session) store(ctx context.Context, key string, value any) error {
 		return fmt.Errorf("encode the record %s: %w", key, err)
 	}
 	if size := len(key) + len(encoded) + batchOverheadBytes; size > int(s.stateOutput.batchBytesMax) {
-		hint := fmt.Sprintf("run: moldau topic alter %s -c max.message.bytes=%d", s.stateOutput.topic, 2*size)
+		hint := fmt.Sprintf("run: moldau topic alter %s -c max.message.bytes=%d",
+			humanize.ShellWord(s.stateOutput.topic), 2*size)
 		return connector.Stopf(hint, "the record %s needs %d bytes, which the position topic rejects", key, size)
 	}
 	return s.writer.write(ctx, s.stateOutput, &kgo.Record{Key: []byte(key), Value: encoded})

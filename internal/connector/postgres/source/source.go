@@ -86,12 +86,12 @@ func (s *Source) slot() string { return "moldau_" + s.Runner.Name }
 func (s *Source) publicationName() string { return s.slot() }
 
 func (s *Source) resyncAllHint() string {
-	return "to copy all tables again, run: moldau pg resync " + s.Runner.Name
+	return "to copy all tables again, run: moldau pg resync " + humanize.ShellWord(s.Runner.Name)
 }
 
 func (s *Source) resyncHint(table TableName) string {
 	return fmt.Sprintf("to copy the table again, run: moldau pg resync %s --tables %s",
-		s.Runner.Name, humanize.ShellWord(table.String()))
+		humanize.ShellWord(s.Runner.Name), humanize.ShellWord(table.String()))
 }
 
 // reportRetainedWAL keeps reporting how much WAL PostgreSQL retains for the slot. It runs outside

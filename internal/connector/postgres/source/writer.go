@@ -17,6 +17,7 @@ import (
 
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/connector/postgres"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 const (
@@ -158,8 +159,9 @@ func (w *writer) writeChange(ctx context.Context, t *table, e *encoder, c *chang
 		return &admin.Error{
 			Message: fmt.Sprintf("the row %s of %s needs %d bytes, and its topic accepts only %d",
 				e.describeKey(nil, r), t.Name, size, t.output.batchBytesMax),
-			Hint: fmt.Sprintf("raise the limit with: moldau topic alter %s -c max.message.bytes=%d", t.Topic, 2*size),
-			Err:  errRowTooLarge,
+			Hint: fmt.Sprintf("raise the limit with: moldau topic alter %s -c max.message.bytes=%d",
+				humanize.ShellWord(t.Topic), 2*size),
+			Err: errRowTooLarge,
 		}
 	}
 	return w.writeWithHeaders(ctx, t, record, c)

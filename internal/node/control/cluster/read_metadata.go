@@ -12,6 +12,7 @@ import (
 	"github.com/moldau/moldau/internal/core/formation"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/node/control/quorum"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
@@ -200,7 +201,7 @@ func (r *logReader) readSegment(fsys env.FS, path string, base moldau.Offset, ac
 	}
 	return fmt.Errorf("%w. The corrupt entries may be committed. Use another node's metadata, restore the file from "+
 		"a backup, or discard them and all later entries with: moldau log repair %s --truncate --apply",
-		err, filepath.Dir(path))
+		err, humanize.ShellWord(filepath.Dir(path)))
 }
 
 // skipBatchesBelow returns the position of the first batch in a segment that reaches offset end or

@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
@@ -53,7 +54,7 @@ func OpenLog(e env.Env, dir string, shutdown commitlog.ShutdownKind) (*CommitLog
 		return nil, fmt.Errorf("open the metadata log: %w: %s at byte %d, offset %d: %s. The corrupt entries may be "+
 			"committed, and dropping them can lose topics and configs. Remedy: %s, restore the file from a backup, "+
 			"or discard them and all later entries with: moldau log repair %s --truncate --apply",
-			commitlog.ErrCorrupt, d.File, d.Byte, d.Offset, d.Reason, refetchAdvice(dir), dir)
+			commitlog.ErrCorrupt, d.File, d.Byte, d.Offset, d.Reason, refetchAdvice(dir), humanize.ShellWord(dir))
 	}
 	return &CommitLog{log: l, fs: e.FS, clock: e.Clock}, nil
 }

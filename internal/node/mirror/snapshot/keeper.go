@@ -13,6 +13,7 @@ import (
 	"github.com/moldau/moldau/internal/core/failover"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/adminop"
 	"github.com/moldau/moldau/internal/proto/mirrorctl"
 	"github.com/moldau/moldau/internal/proto/staterecord"
@@ -103,7 +104,7 @@ func (k *Keeper) Warnings() []string {
 		return nil
 	}
 	return []string{"there is no snapshot of the source yet, so a failover may split transactions; " +
-		"moldau mirror status " + k.opt.Mirror + " gives the cause"}
+		"moldau mirror status " + humanize.ShellWord(k.opt.Mirror) + " gives the cause"}
 }
 
 // Run commits snapshots until ctx ends.

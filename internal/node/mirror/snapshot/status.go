@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau/internal/core/failover"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/kit/metric"
 )
 
@@ -28,7 +29,7 @@ func (s *Server) Warnings() (warnings []string) {
 		if age, _ := failover.Age(im, m.Name, now); age >= failover.StaleAfter {
 			taken := now.Add(-age).UTC().Format(time.RFC3339)
 			warnings = append(warnings, fmt.Sprintf("the last snapshot of mirror %s is from %s, and a failover would "+
-				"lose what is newer; moldau mirror status %[1]s gives the cause", m.Name, taken))
+				"lose what is newer; moldau mirror status %[1]s gives the cause", humanize.ShellWord(m.Name), taken))
 		}
 	}
 	return warnings

@@ -7,6 +7,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/node/replication/partition"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
@@ -205,7 +206,8 @@ func (lm *Manager) logCorruption(partition string, c *commitlog.Corruption) {
 		"partition", partition,
 		"offset", int64(c.Offset), "file", c.File, "byte", c.Byte, "reason", c.Reason,
 		"batches_after", c.HasLaterBatches,
-		"remedy", noRemedyIfReplicated+"stop the broker and run: moldau log repair "+filepath.Dir(c.File))
+		"remedy", noRemedyIfReplicated+"stop the broker and run: moldau log repair "+
+			humanize.ShellWord(filepath.Dir(c.File)))
 }
 
 func (lm *Manager) closeLog(tp moldau.TopicPartition, log *commitlog.Log) {

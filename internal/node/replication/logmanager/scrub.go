@@ -16,6 +16,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/node/replication/partition"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
@@ -227,7 +228,7 @@ func (s *scrubber) recordFindings(p *partition.Partition, res commitlog.ScrubRes
 				"partition", p.Name.String(), "offset", int64(corruption.Offset),
 				"file", corruption.File, "byte", corruption.Byte, "reason", corruption.Reason,
 				"remedy", noRemedyIfReplicated+"stop the broker, then restore the file from a backup or run: "+
-					"moldau log repair "+logDirOf(p, corruption))
+					"moldau log repair "+humanize.ShellWord(logDirOf(p, corruption)))
 		}
 	}
 	if len(before) != len(res.Corruptions) {

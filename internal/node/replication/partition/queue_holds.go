@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -115,8 +116,9 @@ func (p *Partition) HoldingQueues() (queues []string) {
 // DescribeHold says that a queue keeps records of a topic past retention.ms, and how to release them.
 func DescribeHold(queue, topic string) string {
 	return fmt.Sprintf("queue %.100[1]q keeps unfinished jobs past the retention of topic %[2]s; "+
-		"start its workers, resume it if it is paused, or give the jobs up with 'moldau queue purge %.100[1]s', "+
-		"'moldau queue delete %.100[1]s' or 'moldau topic alter %[2]s -c retention.ms=DURATION'", queue, topic)
+		"start its workers, resume it if it is paused, or give the jobs up with 'moldau queue purge %[3]s', "+
+		"'moldau queue delete %[3]s' or 'moldau topic alter %[2]s -c retention.ms=DURATION'",
+		queue, humanize.ShellWord(topic), humanize.ShellWord(fmt.Sprintf("%.255s", queue)))
 }
 
 // HoldRefusal returns why producers are refused although the disk is not full, or "". A queue that nobody
