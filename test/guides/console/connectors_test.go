@@ -45,7 +45,7 @@ func TestConnectors(t *testing.T) {
 		Time:     time.Now(),
 	})
 	b.visitAll("", "connectors|the slot is gone")
-	b.see("shop PostgreSQL source stopped", "3.0 MiB", "5 of about 9")
+	b.see("shop PostgreSQL source stopped 0 –", "unknown 5 of about 9")
 	b.see("lake Iceberg sink stopped s3://acme/lake", "the catalog refuses the token")
 	b.inspect("connectors")
 }
