@@ -35,7 +35,7 @@ SLOWEST  := ./streams/internal/batchtest ./streams $(BROKER) ./internal/cli
 TEST_ALL  = $(TEST) -tags synctests -p $(JOBS) $(SLOWEST) ./...
 
 .DEFAULT_GOAL := help
-.PHONY: help build build-iceberg wheel test-iceberg demo lint check test test-all test-interop archives test-nightly test-upstream test-long smoke smoke-wine smoke-arm64 release test-release release-checks lint-release site test-docs race race-compile bench bench-streams fuzz soak topologies sim faults powerloss chaos endurance mutate docs cross clean
+.PHONY: help build build-iceberg wheel test-iceberg demo lint lint-scripts check test test-all test-interop archives test-nightly test-upstream test-long smoke smoke-wine smoke-arm64 release test-release release-checks lint-release site test-docs race race-compile bench bench-streams fuzz soak topologies sim faults powerloss chaos endurance mutate docs cross clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -98,6 +98,16 @@ lint: $(GOLANGCI) ## run golangci-lint and the repository checks in internal/lin
 	cd test && "$(GOLANGCI)" run ./...
 	cd iceberg && "$(GOLANGCI)" run ./...
 	$(TEST) ./internal/lint
+	for module in . test iceberg; do $(GO) -C $$module mod tidy -diff || exit 1; done
+
+lint-scripts: bin/linters/installed ## lint the new Python, JavaScript and shell files (needs Python, npm and shellcheck)
+	PATH="$(CURDIR)/bin/linters/bin:$(CURDIR)/bin/linters/node_modules/.bin:$$PATH" .ci/lint-scripts
+
+bin/linters/installed: Makefile
+	python3 -m venv --clear bin/linters
+	bin/linters/bin/pip install --quiet --disable-pip-version-check ruff==0.17.9 mypy==2.5.0
+	npm install --silent --no-save --prefix bin/linters oxlint@1.101.0
+	touch $@
 
 $(GOLANGCI):
 	GOBIN="$(GOLANGCI_DIR)" $(GO) install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_VERSION)

@@ -9,7 +9,6 @@ import (
 
 	"github.com/moldau/moldau/bench/cluster"
 	"github.com/moldau/moldau/bench/compare"
-	"github.com/moldau/moldau/bench/deployment"
 	"github.com/moldau/moldau/bench/distance"
 	"github.com/moldau/moldau/bench/groups"
 	"github.com/moldau/moldau/bench/interfaces"
@@ -62,29 +61,19 @@ func benchmarks() []benchmark {
 			run:     nexmark.Run,
 		},
 		{
-			name:    "deployment",
-			summary: "a rolling deployment of a streams application, against an older revision",
-			run:     deployment.Run,
-		},
-		{
 			name:    "groups",
 			summary: "rebalances and offset commits, against Apache Kafka",
 			run:     groups.Run,
 		},
 		{
 			name:    "queues",
-			summary: "a work queue, against Apache Kafka, RabbitMQ and ActiveMQ Artemis",
+			summary: "a work queue, against Apache Kafka and RabbitMQ",
 			run:     queues.Run,
 		},
 		{
 			name:    "jobs",
 			summary: "default workers with slow and failing jobs, against RabbitMQ",
 			run:     queues.RunJobs,
-		},
-		{
-			name:    "batches",
-			summary: "a queue worker that handles each poll at once, against a fixed limit",
-			run:     queues.RunBatches,
 		},
 		{
 			name:    "postgres",

@@ -9,7 +9,6 @@ replace github.com/moldau/moldau => ../
 
 require (
 	github.com/Azure/azure-sdk-for-go/sdk/storage/azblob v1.8.0
-	github.com/Azure/go-amqp v1.7.0
 	github.com/IBM/sarama v1.63.0
 	github.com/Shopify/sarama v1.38.1
 	github.com/bufbuild/protocompile v0.14.1

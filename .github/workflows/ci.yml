@@ -36,7 +36,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        targets: [lint lint-release site, test-all, test-iceberg, test-interop, race]
+        targets: [lint lint-scripts lint-release site, test-all, test-iceberg, test-interop, race]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:

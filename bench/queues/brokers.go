@@ -49,14 +49,12 @@ func (s *session) startBroker(ctx context.Context, name string, nodes int, dir s
 	o := subject.Options{
 		Moldau:   s.Moldau,
 		Heap:     s.Heap,
-		Sync:     subject.SyncBoth, // as RabbitMQ and Artemis do
+		Sync:     subject.SyncBoth, // as RabbitMQ does
 		Settings: promptRetention(),
 	}
 	switch {
 	case name == rabbitmq:
 		return s.startRabbit(ctx, dir)
-	case name == artemis:
-		return s.startArtemis(ctx, dir)
 	case nodes == 1:
 		return startSyncingNode(ctx, name, o, dir)
 	}
@@ -175,37 +173,6 @@ func readPID(path string) (int, error) {
 		return 0, err
 	}
 	return strconv.Atoi(strings.TrimSpace(string(text)))
-}
-
-func (s *session) startArtemis(ctx context.Context, dir string) (*broker, error) {
-	bin, err := s.install(ctx, artemis)
-	if err != nil {
-		return nil, err
-	}
-	ports, err := subject.FreePorts(1)
-	if err != nil {
-		return nil, err
-	}
-	instance := filepath.Join(dir, "instance")
-	create := exec.CommandContext(ctx, filepath.Join(bin, "artemis"), "create", instance, "--silent",
-		"--allow-anonymous", "--user", "bench", "--password", "bench", "--host", "127.0.0.1",
-		"--default-port", ports[0], "--java-memory", s.Heap, "--nio", "--no-web", "--no-amqp-acceptor",
-		"--no-mqtt-acceptor", "--no-stomp-acceptor", "--no-hornetq-acceptor")
-	if out, err := create.CombinedOutput(); err != nil {
-		return nil, fmt.Errorf("artemis create: %w\n%s", err, out)
-	}
-	address := "127.0.0.1:" + ports[0]
-	server, err := runUntilListening(ctx, exec.Command(filepath.Join(instance, "bin", "artemis"), "run"), address)
-	if err != nil {
-		return nil, err
-	}
-	return &broker{
-		name:      artemis,
-		protocol:  "amqp10",
-		address:   address,
-		processes: []*subject.Process{server},
-		stop:      server.Kill,
-	}, nil
 }
 
 // runUntilListening starts a server and waits until it accepts connections at address.

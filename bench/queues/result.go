@@ -58,7 +58,7 @@ func newSingleNodeComparison() *comparison {
 	return &comparison{
 		Title:      "one node, syncing",
 		Nodes:      1,
-		Subjects:   []string{moldau, rabbitmq, artemis},
+		Subjects:   []string{moldau, rabbitmq},
 		Throughput: &row{Metric: throughputMetric, AtLeast: 3},
 		BrokerCPU:  &row{Metric: brokerCPUMetric},
 		ClientCPU:  &row{Metric: clientCPUMetric},

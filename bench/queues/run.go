@@ -1,7 +1,7 @@
 // Package queues benchmarks a work queue: one producer, and many consumers that acknowledge each
 // record. It compares Moldau's share groups with Apache Kafka's on three nodes, and with RabbitMQ
-// and ActiveMQ Artemis on one node that syncs before it confirms. The brokers run one after
-// another. The clients are in test/support/peers/queues.
+// on one node that syncs before it confirms. The brokers run one after another. The clients are
+// in test/support/peers/queues.
 package queues
 
 import (
@@ -19,8 +19,8 @@ import (
 	"github.com/moldau/moldau/bench/subject"
 )
 
-const usage = `queues measures a work queue on Moldau, Apache Kafka, RabbitMQ and ActiveMQ Artemis.
-It installs RabbitMQ with micromamba and the Java brokers with mvn.
+const usage = `queues measures a work queue on Moldau, Apache Kafka and RabbitMQ.
+It installs RabbitMQ with micromamba and Kafka with mvn.
 
 Usage:
   bench queues [flags]
@@ -35,7 +35,6 @@ const (
 	moldau   = "moldau"
 	kafka    = "kafka"
 	rabbitmq = "rabbitmq"
-	artemis  = "artemis"
 )
 
 type options struct {
@@ -49,7 +48,7 @@ type options struct {
 
 // Run runs the benchmark. It returns 0 on success, 1 on failure and 2 on a usage error.
 func Run(args []string, stdout, stderr io.Writer) int {
-	all := []string{moldau, kafka, rabbitmq, artemis}
+	all := []string{moldau, kafka, rabbitmq}
 	o := &options{Flags: subject.NewFlags("queues", usage, strings.Join(all, ","),
 		"short run: one repetition of 3 seconds, and a backlog of 20,000 records")}
 	o.IntVar(&o.consumers, "consumers", 20, "number of consumers")
@@ -65,7 +64,7 @@ func Run(args []string, stdout, stderr io.Writer) int {
 		arePositive := o.consumers > 0 && o.partitions > 0 && o.backlog > 0 && o.duration > 0
 		return arePositive && slices.Contains([]int{0, 1, 3}, o.nodes) && !slices.ContainsFunc(o.subjects(), isUnknown)
 	}
-	const constraints = "-nodes must be 1 or 3, other numbers positive, -only among moldau, kafka, rabbitmq and artemis"
+	const constraints = "-nodes must be 1 or 3, other numbers positive, -only among moldau, kafka and rabbitmq"
 	if code, ok := o.ParseArgs(args, stdout, stderr, constraints, isValid); !ok {
 		return code
 	}
