@@ -23,12 +23,13 @@ groups:
               ),
             0)
       # The end of a partition when it was first seen assigned and without a commit. The rule keeps its own value.
+      # A partition has no series before its first record, and for a moment while its leader changes.
       - record: moldau_group_uncommitted_since_offset
         expr: |
             moldau_group_uncommitted_since_offset{job=~"moldau.*"}
             and on (job, consumergroup, topic, partition) moldau_group_uncommitted_partition
           or
-              max by (job, topic, partition) (moldau_partition_records_end_offset{job=~"moldau.*"})
+              max by (job, topic, partition) (last_over_time(moldau_partition_records_end_offset{job=~"moldau.*"}[1h]))
             * on (job, topic, partition) group_right ()
               max by (job, consumergroup, topic, partition) (moldau_group_uncommitted_partition{job=~"moldau.*"})
           or

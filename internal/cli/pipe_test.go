@@ -91,6 +91,8 @@ func TestPipeRefusesOrdinaryMistakes(t *testing.T) {
 	s.expectPipe(exitOK, "written=1", mask...)
 	s.expectRecords("out", "%v", `{"n":2}`)
 	s.expectPipe(exitOK, "continuing at the committed offsets", mask...)
+	s.expectPipe(exitFailed, "that field is missing", append(mask, "--map", "del(.value.emial)")...)
+	s.expectPipe(exitUsage, "in the future", append(mask, "--until", "@2200-01-01")...)
 	s.mustRun("", "group", "seek", "moldau-pipe-mask", "--to", "start")
 }
 

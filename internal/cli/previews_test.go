@@ -2,9 +2,11 @@ package cli
 
 import (
 	"encoding/json"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/moldau/moldau/internal/client/admin"
 )
@@ -64,6 +66,8 @@ func TestTopicCountEstimatesEachStep(t *testing.T) {
 	if !slices.Equal(records, []int64{2, 0, 1}) {
 		t.Errorf("got %s", got)
 	}
+	s.mustRun(fmt.Sprintf(`{"timestamp":%d}`, time.Now().Add(time.Minute).UnixMilli()), "produce", topic, "--json")
+	s.expect("topic count "+topic, exitOK, "1 record at or after a timestamp in the future")
 	s.expect("topic count "+topic+" --per 1s", exitFailed, "the limit is 2000")
 	s.expect("topic count "+topic+" --from 5", exitUsage, "must be a time")
 }

@@ -75,14 +75,13 @@ func TestWrongURLMakesNoDeadLetters(t *testing.T) {
 	s := newQueueShell(t, 1)
 	h := startHook(t)
 	s.do("queue create jobs")
-	s.do("queue create others")
-	s.mustRun("404\n", "produce", "jobs")
-	s.refuses("queue work jobs --post "+h.URL, "stays in the queue")
-
-	s.mustRun("200\n404\n", "produce", "others")
-	if r := s.run("", "queue", "work", "others", "--post", h.URL, "--max", "2"); !strings.Contains(r.stderr, "1 rejected") {
-		t.Errorf("after a success: %+v", r)
+	s.mustRun("404\n200\n403\n", "produce", "jobs")
+	if r := s.run("", "queue", "work", "jobs", "--post", h.URL, "--max", "3"); !strings.Contains(r.stderr, "2 released") {
+		t.Errorf("single refusals: %+v", r)
 	}
+	s.mustRun(strings.Repeat("404\n", 20), "produce", "jobs")
+	s.refuses("queue work jobs --post "+h.URL, "stays in the queue")
+	s.awaitCounts("jobs", "ready=22")
 }
 
 func TestWorkPostsARecordAsText(t *testing.T) {

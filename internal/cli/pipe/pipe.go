@@ -124,6 +124,9 @@ func (f *flags) parse(c *command.CLI, clientID string) (err error) {
 		if err != nil {
 			return command.Usagef("--until: %v", err)
 		}
+		if until.Kind == admin.PositionTime && until.N > c.Now().UnixMilli() {
+			return command.Usagef("--until is in the future, and a pipe does not wait for a time; use --until end")
+		}
 		o.Until = &until
 	}
 	if o.KeyFormat, err = recordjson.ParseFormat(f.keyFormat); err != nil {

@@ -83,6 +83,10 @@ func count(ctx context.Context, c *command.CLI, topic string, o countOptions) er
 	if err != nil {
 		return err
 	}
+	if counts.Unplaced > 0 {
+		fmt.Fprintf(c.Stderr, "warning: %s at or after a timestamp in the future cannot be placed in a step\n",
+			humanize.Plural(counts.Unplaced, "record"))
+	}
 	return c.Print(counts, func(w io.Writer) {
 		if len(counts.Steps) == 0 {
 			fmt.Fprintln(w, "no records")

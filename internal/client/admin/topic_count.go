@@ -29,6 +29,8 @@ type CountQuery struct {
 type Counts struct {
 	Steps       []Count `json:"steps"`
 	StepSeconds float64 `json:"stepSeconds"`
+	// Unplaced counts the offsets from the first record on whose timestamp is in the future. No step has them.
+	Unplaced int64 `json:"unplacedRecords,omitempty"`
 	// OmitsTiered means that the topic has older records, which CountQuery.IsLocal has left out.
 	OmitsTiered bool `json:"omitsTiered,omitempty"`
 }
@@ -62,10 +64,12 @@ func (cl *Client) CountOverTime(ctx context.Context, q CountQuery) (Counts, erro
 		}
 	}
 	times := stepTimes(from, q.Until, step, counts.OmitsTiered || !q.From.IsZero())
-	sums, err := cl.sumOffsetsAt(ctx, q.Topic, partitions, times)
+	const clockSkewMax = 10 * time.Second
+	sums, end, err := cl.sumOffsetsAt(ctx, q.Topic, partitions, append(times, time.Now().Add(clockSkewMax)))
 	if err != nil {
 		return counts, err
 	}
+	counts.Unplaced = end - sums[len(times)]
 	counts.StepSeconds = step.Seconds()
 	for i := 1; i < len(times); i++ {
 		counts.Steps = append(counts.Steps, Count{Start: times[i-1], Records: max(sums[i]-sums[i-1], 0)})
@@ -155,16 +159,20 @@ func stepTimes(from, until time.Time, step time.Duration, isExact bool) (times [
 	return append(times, until)
 }
 
-// sumOffsetsAt returns for each time the sum of the partitions' first offsets at or after it.
+// sumOffsetsAt returns for each time the sum of the partitions' first offsets at or after it, and that
+// of their ends.
 func (cl *Client) sumOffsetsAt(
 	ctx context.Context, topic string, partitions map[string][]int32, times []time.Time,
-) ([]int64, error) {
+) (sums []int64, end int64, err error) {
 	bounds, err := cl.FetchOffsetBounds(ctx, partitions, ReadUncommitted)
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
-	sums := make([]int64, len(times))
-	return sums, ReadConcurrently(len(times), func(i int) error {
+	for _, offset := range bounds.End[topic] {
+		end += offset
+	}
+	sums = make([]int64, len(times))
+	return sums, end, ReadConcurrently(len(times), func(i int) error {
 		at := Position{Kind: PositionTime, N: max(times[i].UnixMilli(), 0)}
 		offsets, err := cl.ResolvePosition(ctx, at, partitions, bounds)
 		for _, offset := range offsets[topic] {

@@ -138,9 +138,6 @@ func (e *Extractor) joinKey(ctx context.Context, in input) (any, error) {
 	return string(joined), nil
 }
 
-// A number below earliestMillis, in 1973, is more likely in seconds, or a date such as 20260131.
-const earliestMillis = 1e11
-
 func (e *Extractor) extractTimestamp(ctx context.Context, in input) (time.Time, error) {
 	result, err := e.timestamp.find(ctx, in, isNotNull)
 	if err != nil {
@@ -170,9 +167,8 @@ func parseTimestamp(text []byte, times *timetext.Parser) (time.Time, error) {
 		}
 		return t, err
 	}
-	if millis < earliestMillis {
-		return time.Time{}, fmt.Errorf("the timestamp %.40s is too small for Unix milliseconds; "+
-			"if it has seconds, add * 1000 to the expression", text)
+	if err := timetext.CheckUnixNumber(string(text), millis, time.Millisecond); err != nil {
+		return time.Time{}, fmt.Errorf("the timestamp %w; if it has seconds, add * 1000 to the expression", err)
 	}
 	return time.UnixMilli(int64(math.Round(millis))), nil
 }

@@ -18,18 +18,20 @@ import (
 
 // Mapping turns a record into any number of others. It is safe for concurrent use.
 //
-// A tombstone must reach every copy of its key, although its value says nothing. A filter that reads the value
-// therefore passes it, and a mapping may change anything but its value.
+// A tombstone must reach every copy of its key, although its value says nothing. A condition that reads the
+// value therefore passes it, and a mapping may change anything but its value.
 type Mapping struct {
-	filter *Expression // may be nil
-	edit   *gojq.Code  // may be nil
-	masks  []mask      // do the same as edit; may be nil
+	tests  []*Expression // the filter, if any
+	edit   *gojq.Code    // may be nil
+	masks  []mask        // do the same as edit; may be nil
 	probes []fieldProbe
+	// tombstoneTests are the conditions of the filter and of a select in edit that need no value.
+	tombstoneTests []*Expression
 
-	needs, writes                                  *need
-	selection                                      jsonvalue.Selection
-	wanted                                         []wantedMember
-	filterReadsValue, editReadsValue, readsFormats bool
+	needs, writes                *need
+	selection                    jsonvalue.Selection
+	wanted                       []wantedMember
+	editReadsValue, readsFormats bool
 
 	misplacesTombstones bool
 	requiresObject      bool // the edit changes fields of the value, and never looks at what else it may be
@@ -62,7 +64,7 @@ func (m *Mapping) Apply(ctx context.Context, results []Mapped, r *Record) ([]Map
 	isTombstone := r.Source.Value == nil
 	_, isObject := in.members["value"].(map[string]any)
 	switch {
-	case m.edit == nil, isTombstone && m.writesOnlyValue():
+	case m.edit == nil, isTombstone && m.writesOnlyValue() && m.editReadsValue:
 		return append(results, unchanged(r)), nil
 	case isTombstone && m.misplacesTombstones:
 		return nil, fmt.Errorf("%w: the mapping needs a value to choose its topic or key", ErrTombstone)
@@ -96,11 +98,16 @@ func (m *Mapping) admit(ctx context.Context, r *Record) (in input, passes bool, 
 	if in, err = newInput(r, m.wanted); err != nil {
 		return in, false, err
 	}
-	if m.filter == nil || (r.Source.Value == nil && m.filterReadsValue) {
-		return in, true, nil
+	tests := m.tombstoneTests
+	if r.Source.Value != nil {
+		tests = m.tests
 	}
-	result, err := m.filter.find(ctx, in, isTrue)
-	return in, result != nil, err
+	for _, test := range tests {
+		if result, err := test.find(ctx, in, isTrue); result == nil {
+			return in, false, err
+		}
+	}
+	return in, true, nil
 }
 
 func (m *Mapping) writesOnlyValue() bool {

@@ -31,11 +31,14 @@ func NewMapping(filter, route, edit string) (*Mapping, error) {
 	}
 	m.editReadsValue = m.needs.has("value")
 	if filter != "" {
-		if m.filter, err = NewExpression(filter); err != nil {
+		test, err := NewExpression(filter)
+		if err != nil {
 			return nil, fmt.Errorf("invalid filter: %w", err)
 		}
-		m.needs.addMembers(m.filter.wanted)
-		m.filterReadsValue = readsValue(m.filter.wanted)
+		m.tests = []*Expression{test}
+		m.needs.addMembers(test.wanted)
+		condition, _ := parseExpression(filter) // it has just been compiled
+		m.addTombstoneTests(condition)
 	}
 	m.readsFormats = slices.ContainsFunc([]string{"keyFormat", "keySchema", "valueFormat", "valueSchema"}, m.needs.has)
 	m.selection = m.needs.toSelection()
@@ -79,11 +82,42 @@ func (m *Mapping) compileEdit(query *gojq.Query) error {
 	m.misplacesTombstones = misplacesTombstones(query)
 	value := m.needs.members["value"]
 	m.requiresObject = m.writes.has("value") && !m.needs.isWhole && value != nil && !value.isWhole
+	if m.writesOnlyValue() { // such an edit does not run for a tombstone
+		m.addSelections(query)
+	}
 	visitSteps(query, refuseAccidentalNull)
 	visitQueries(reflect.ValueOf(query), alignWithFilters)
 	code, err := compileWithFunctions(query)
 	m.edit = code
 	return err
+}
+
+// addTombstoneTests adds the operands of the outermost "and" in a condition that do not read the value.
+func (m *Mapping) addTombstoneTests(q *gojq.Query) {
+	switch {
+	case q.Op == gojq.OpAnd:
+		m.addTombstoneTests(q.Left)
+		m.addTombstoneTests(q.Right)
+	case q.Term != nil && q.Term.Query != nil && len(q.Term.SuffixList) == 0:
+		m.addTombstoneTests(q.Term.Query)
+	default:
+		if test, err := NewExpression(q.String()); err == nil && !readsValue(test.wanted) {
+			m.tombstoneTests = append(m.tombstoneTests, test)
+		}
+	}
+}
+
+// addSelections passes the conditions of the calls of select that every result meets to addTombstoneTests.
+func (m *Mapping) addSelections(q *gojq.Query) {
+	switch {
+	case q.Op == gojq.OpPipe:
+		m.addSelections(q.Left)
+		m.addSelections(q.Right)
+	case q.Term != nil && q.Term.Query != nil && len(q.Term.SuffixList) == 0:
+		m.addSelections(q.Term.Query)
+	case isCallOf(q, "select"):
+		m.addTombstoneTests(q.Term.Func.Args[0])
+	}
 }
 
 // alignWithFilters gives comparisons and fromdate the meaning that they have in a filter.

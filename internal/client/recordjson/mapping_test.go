@@ -73,6 +73,9 @@ func TestMappings(t *testing.T) {
 
 		{filter: ".value.z > 1", edit: `.value.email |= ascii_downcase`, value: "null", want: "null" + same},
 		{filter: `.key == "other"`, value: "null"},
+		{filter: `(.key == "other") and .value.z > 1`, value: "null"},
+		{edit: `select(.key == "other")`, value: "null"},
+		{edit: `select(.value.z > 1 and .key == "other") | del(.value.email)`, value: "null"},
 		{edit: `.key = "k" | .value.email = "***"`, value: "null", want: `null in "k" 5`},
 		{edit: `.key = .value.id`, value: "null", want: "error: the record is a tombstone"},
 		{route: `if .value.z > 1 then "a" else "b" end`, value: "null", want: "error: the record is a tombstone"},

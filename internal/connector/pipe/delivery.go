@@ -20,8 +20,8 @@ const (
 	sessionTimeout = 10 * time.Second
 	// transactionTimeout is how long the open transaction of a dead copy holds back the readers of its output.
 	transactionTimeout = 15 * time.Second
-	// deliveryTimeout limits the writing of one batch.
-	deliveryTimeout = 20 * time.Second
+	// deliveryTimeout limits the writing of one batch, which must fit into its transaction.
+	deliveryTimeout = 12 * time.Second
 	leaveTimeout    = 2 * time.Second
 
 	fetchBytesMax    = 4 << 20

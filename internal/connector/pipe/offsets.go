@@ -35,8 +35,7 @@ func (p *Pipe) committedOffsets(ctx context.Context, cl *admin.Client) (admin.Of
 type starts struct {
 	all         admin.Offsets
 	uncommitted admin.Offsets
-	ends        admin.Offsets // of the partitions
-	isNew       bool          // the pipe has no offsets
+	bounds      admin.OffsetBounds
 }
 
 // resolveRange returns where the pipe continues, and sets p.stops.
@@ -65,7 +64,7 @@ func (p *Pipe) resolveRange(ctx context.Context, cl *admin.Client) (starts, erro
 	if err != nil {
 		return starts{}, err
 	}
-	s := starts{all: admin.Offsets{}, uncommitted: admin.Offsets{}, ends: bounds.End, isNew: len(committed) == 0}
+	s := starts{all: admin.Offsets{}, uncommitted: admin.Offsets{}, bounds: bounds}
 	for topic, numbers := range partitions {
 		if len(committed[topic]) > 0 { // any other partition was added since, and must be read whole
 			from[topic] = bounds.Start[topic]

@@ -39,7 +39,7 @@ func (p *Pipe) Preview(ctx context.Context) (*Preview, error) {
 	}
 	ends := p.stops
 	if ends == nil {
-		ends = starts.ends
+		ends = starts.bounds.End
 	}
 	preview := &previewer{transformer: t, decoder: recordjson.Decoder{Schemas: t.outputs.schemas}}
 	err = p.sample(ctx, c.source, starts.all, ends, func(r *kgo.Record) bool { return preview.add(ctx, r) })

@@ -30,7 +30,7 @@ func (p *Pipe) sample(
 	defer client.Close()
 	client.AddConsumePartitions(next.ToConsumeOffsets())
 	for read := 0; ctx.Err() == nil; {
-		fetches, err := p.poll(ctx, client)
+		fetches, err := p.poll(ctx, client, pollRecordsMax)
 		if err != nil {
 			return err
 		}
@@ -62,7 +62,14 @@ func (p *Pipe) checkMasks(ctx context.Context, cl *admin.Client, t *transformer,
 	if check.IsDone() {
 		return nil
 	}
-	err := p.sample(ctx, cl, s.all, s.ends, func(r *kgo.Record) bool {
+	partitions := s.all.ToSortedList("" /* group */)
+	share := int64(sampleRecordsMax / max(len(partitions), 1))
+	from := admin.Offsets{} // earlier than the pipe if few records lie ahead
+	for _, next := range partitions {
+		latest := s.bounds.End[next.Topic][next.Partition] - share
+		from.Set(next.Topic, next.Partition, max(min(next.Offset, latest), s.bounds.Start[next.Topic][next.Partition]))
+	}
+	err := p.sample(ctx, cl, from, s.bounds.End, func(r *kgo.Record) bool {
 		check.Add(ctx, new(t.decoder.Skim(ctx, r)))
 		return !check.IsDone()
 	})
@@ -71,7 +78,7 @@ func (p *Pipe) checkMasks(ctx context.Context, cl *admin.Client, t *transformer,
 		return err
 	}
 	return connector.Stopf("spell it as `moldau consume --decode` shows it; if few records have it, write "+path+"?",
-		"--map names %s, but that field is missing in the next %s", path, humanize.Plural(int64(records), "record"))
+		"--map names %s, but that field is missing in a sample of %s", path, humanize.Plural(int64(records), "record"))
 }
 
 // checkEndOfRange refuses a time for Until at which a single record from the future would end a partition.

@@ -17,6 +17,9 @@ import (
 
 const (
 	pollRecordsMax = 10_000
+	// A mapping can multiply its input. The size of a poll starts small, and follows the size of the results.
+	firstPollRecords = 100
+	resultBytesMax   = 16 << 20
 	// commitIntervalMin keeps a trickle of records from causing a transaction each.
 	commitIntervalMin = 50 * time.Millisecond
 	// idleInterval is how often a pipe without input checks whether its range has ended.
@@ -42,6 +45,14 @@ type batch struct {
 	failure          error // ends the pipe once the batch is committed
 }
 
+func (b *batch) resultBytes() (n int64) {
+	const overheadBytes = 200
+	for i := range b.outputs {
+		n += int64(len(b.outputs[i].Key) + len(b.outputs[i].Value) + overheadBytes)
+	}
+	return n
+}
+
 func (p *Pipe) openSession(ctx context.Context, c clusters, t *transformer) (*session, error) {
 	open := p.openTransactions
 	guarantee := "exactly-once"
@@ -60,9 +71,10 @@ func (p *Pipe) openSession(ctx context.Context, c clusters, t *transformer) (*se
 func (s *session) close() { s.delivery.close() }
 
 func (s *session) run(ctx context.Context) error {
+	limit := firstPollRecords
 	for ctx.Err() == nil {
 		polled := time.Now()
-		fetches, err := s.poll(ctx, s.delivery.consumer())
+		fetches, err := s.poll(ctx, s.delivery.consumer(), limit)
 		if err != nil {
 			return err
 		}
@@ -79,7 +91,10 @@ func (s *session) run(ctx context.Context) error {
 				return err
 			}
 		}
-		isTrickle := len(b.last) > 0 && fetches.NumRecords() < pollRecordsMax/10
+		isTrickle := len(b.last) > 0 && fetches.NumRecords() < min(limit, pollRecordsMax/10)
+		if n := fetches.NumRecords(); n > 0 {
+			limit = int(max(min(int64(n)*resultBytesMax/(b.resultBytes()+1), pollRecordsMax), 1))
+		}
 		if isTrickle {
 			_ = env.Sleep(ctx, env.RealClock{}, commitIntervalMin-time.Since(polled)) // the loop checks ctx
 		}
@@ -87,10 +102,10 @@ func (s *session) run(ctx context.Context) error {
 	return nil
 }
 
-func (p *Pipe) poll(ctx context.Context, client *kgo.Client) (kgo.Fetches, error) {
+func (p *Pipe) poll(ctx context.Context, client *kgo.Client, limit int) (kgo.Fetches, error) {
 	ctx, cancel := context.WithTimeout(ctx, idleInterval)
 	defer cancel()
-	fetches := client.PollRecords(ctx, pollRecordsMax)
+	fetches := client.PollRecords(ctx, limit)
 	for _, failed := range fetches.Errors() {
 		if failed.Topic != "" || ctx.Err() == nil || !errors.Is(failed.Err, ctx.Err()) {
 			return nil, p.explainFetchError(failed)

@@ -99,7 +99,7 @@ func (p *Parser) parse(text string) (t time.Time, hasZone bool, err error) {
 // These are parts of layouts of package time, which also accepts a fraction after the seconds.
 var (
 	clearDates = []string{
-		"2006-1-2", "2006/1/2", "2006.1.2", "2.1.2006", "20060102",
+		"2006-1-2", "2006/1/2", "2006.1.2", "20060102",
 		"2 Jan 2006", "2-Jan-2006", "2/Jan/2006", "2 January 2006", "Jan 2, 2006", "Jan 2 2006", "January 2, 2006",
 		"Mon, 2 Jan 2006", "Monday, January 2, 2006", "Monday, 2 January 2006",
 	}
@@ -111,11 +111,11 @@ var (
 func orderedDates(order Order) []string {
 	switch order {
 	case DayFirst:
-		return []string{"2/1/2006", "2-1-2006"}
+		return []string{"2/1/2006", "2-1-2006", "2.1.2006"}
 	case MonthFirst:
-		return []string{"1/2/2006", "1-2-2006"}
+		return []string{"1/2/2006", "1-2-2006", "1.2.2006"}
 	}
-	return nil
+	return []string{"2.1.2006"} // nearly all who write dots put the day first
 }
 
 func parseAny(text string, dates []string) (time.Time, layout, bool) {

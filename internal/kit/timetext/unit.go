@@ -1,6 +1,7 @@
 package timetext
 
 import (
+	"fmt"
 	"time"
 )
 
@@ -34,4 +35,28 @@ func UnitOf(name string) Unit {
 		return Unit{Length: time.Nanosecond}
 	}
 	return Unit{}
+}
+
+// CheckUnixNumber fails if a number is unlikely to count units since 1970, which must be at most a second.
+func CheckUnixNumber(text string, n float64, unit time.Duration) error {
+	const earliestSeconds, latestSeconds = 1e8, 9e9 // in 1973 and 2255
+	const compact = "20060102150405"
+	if len(text) == len(compact) || len(text) == len(compact)-len("05") {
+		if date, err := time.Parse(compact[:len(text)], text); err == nil && date.Year()/100 == 20 {
+			return fmt.Errorf("%.40s may be a date without separators; write it as in 2026-01-31 15:04", text)
+		}
+	}
+	seconds := n * unit.Seconds()
+	switch {
+	case seconds < earliestSeconds:
+		return fmt.Errorf("%.40s is too small for Unix %s", text, nameOf(unit))
+	case seconds > latestSeconds:
+		return fmt.Errorf("%.40s is too large for Unix %s", text, nameOf(unit))
+	}
+	return nil
+}
+
+func nameOf(unit time.Duration) string {
+	names := map[time.Duration]string{time.Millisecond: "milli", time.Microsecond: "micro", time.Nanosecond: "nano"}
+	return names[unit] + "seconds"
 }

@@ -44,7 +44,7 @@ func TestQueues(t *testing.T) {
 	runCommand(t, node, "topic trim-prefix emails --before 1")
 	b.click("Redrive dead letters")
 	b.click("Preview")
-	b.see("Redrives 2 records", "The original is gone for 1 record")
+	b.see("Redrives 0 records", "The original is gone for 1 record", "does not reach 2 other records")
 	b.click("Redrive")
 	b.see("has been removed")
 	b.click("Cancel")

@@ -26,6 +26,7 @@ const (
 	// responseBytesMax is how much of a response is read, so that its connection can be used again.
 	responseBytesMax = 64 << 10
 	retryAfterMax    = time.Hour
+	refusedInARowMax = 5
 )
 
 // Endpoint is a URL to which records are posted.
@@ -131,14 +132,16 @@ func (r *runner) judge(ctx context.Context, d *delivery, response *http.Response
 	_ = response.Body.Close()
 	status := response.StatusCode
 	if status/100 == 2 {
-		r.hasPosted.Store(true)
+		r.refusedInARow.Store(0)
 		return kgo.AckAccept, nil
 	}
 	outcome := fmt.Sprintf("HTTP %d", status)
 	if len(body) > 0 {
 		outcome += fmt.Sprintf(" %.200q", bytes.TrimSpace(body))
 	}
-	mayBeWrongURL := (status == http.StatusForbidden || status == http.StatusNotFound) && !r.hasPosted.Load()
+	// These two may concern the record, or the URL and its credentials.
+	isRefused := status == http.StatusForbidden || status == http.StatusNotFound
+	mayBeWrongURL := isRefused && d.attempt == 1 && r.refusedInARow.Add(1) >= refusedInARowMax
 	switch {
 	// These would make a dead letter of every record.
 	case status/100 == 3, status == http.StatusUnauthorized, status == http.StatusProxyAuthRequired,
@@ -146,7 +149,7 @@ func (r *runner) judge(ctx context.Context, d *delivery, response *http.Response
 		return noAck, fmt.Errorf("the URL or its credentials are wrong (%s), so %s stays in the queue; "+
 			"redirects are not followed", outcome, describe(d))
 	case status/100 == 5, status == http.StatusRequestTimeout, status == http.StatusTooEarly,
-		status == http.StatusTooManyRequests:
+		status == http.StatusTooManyRequests, isRefused:
 		d.failure = outcome
 		// The record stays locked meanwhile, so that no other worker sends it too early.
 		r.pauseFor(parseRetryAfter(response.Header.Get("Retry-After")))

@@ -141,8 +141,8 @@ type worker struct {
 	markJoined  context.CancelFunc // ends joining
 
 	http          *http.Client
-	hasPosted     atomic.Bool // the endpoint has accepted a record
-	isLimitDenied atomic.Bool // the user may not read the limit of attempts
+	refusedInARow atomic.Int32 // the new records for which the endpoint has returned 403 or 404
+	isLimitDenied atomic.Bool  // the user may not read the limit of attempts
 
 	mu struct {
 		sync.Mutex

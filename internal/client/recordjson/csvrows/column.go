@@ -6,6 +6,7 @@ import (
 	"encoding/json/jsontext"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"time"
 
@@ -142,8 +143,12 @@ func appendBoolean(dst []byte, cell string) ([]byte, error) {
 }
 
 func (c *column) appendTime(dst []byte, cell string) ([]byte, error) {
-	if c.takesNumbers && len(cell) > len("20260131") && isDigits(cell) {
-		return c.appendNumber(dst, cell) // in the unit of the field
+	if c.unit != 0 && len(cell) > len("20260131") && isDigits(cell) {
+		n, _ := strconv.ParseFloat(cell, 64) // infinite if it is too large
+		if err := timetext.CheckUnixNumber(cell, n, c.unit); err != nil {
+			return nil, err
+		}
+		return c.appendNumber(dst, cell)
 	}
 	parse, layout := c.times.Local, "2006-01-02T15:04:05.999999999"
 	switch c.kind {

@@ -76,6 +76,7 @@ func TestUnusualFiles(t *testing.T) {
 		{text: "name\nSmith, Ann\nLee, Bo\n", want: "1: this line has fewer cells"},
 		{text: "Report, March 2026\n\nid,name\n1,Ann\n", want: "1: an empty line sets this one off"},
 		{text: "id,name\n\n1,Ann\n2,Bo\n", want: `{"id":"1","name":"Ann"}`},
+		{text: "ann@example.com,Ann\nbo@example.com,Bo\n", want: "1: the header has"},
 		{text: "1,Ann\n2,Bo\n", want: `1: the header has "1", which looks like data`},
 		{text: "a,b,a\n1,2,3\n", want: `1: the header has the column "a" twice`},
 		{text: "a,b\r1,2\r", want: "1: the lines end with a carriage return alone"},
@@ -142,6 +143,9 @@ func TestCellsThatDoNotFitTheirType(t *testing.T) {
 		{heading: "at", cell: "03/04/2026 10:00", want: "ambiguous"},
 		{heading: "at", cell: "2026-03-04 10:00", want: "no zone"},
 		{heading: "at", cell: "1767225600000", want: `{"at":1767225600000}`},
+		{heading: "at", cell: "1767225600", want: "too small for Unix milliseconds"},
+		{heading: "at", cell: "1767225600000000", want: "too large"},
+		{heading: "at", cell: "202601311200", want: "a date without separators"},
 		{heading: "other", cell: "1", want: `no field for the column "other"`},
 	} {
 		got := read(c.heading+"\n"+c.cell, Options{Delimiter: ';', Fields: fields, DecimalComma: c.decimalComma})

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 	"unicode"
 
 	"github.com/twmb/avro"
@@ -24,10 +25,10 @@ type Fields struct {
 }
 
 type field struct {
-	name         string
-	kind         kind
-	isNullable   bool
-	takesNumbers bool // for a time
+	name       string
+	kind       kind
+	isNullable bool
+	unit       time.Duration // of a number for a timestamp; 0 if the field takes none
 }
 
 // FieldsOf returns the fields of the values that w writes. message is that of its Selector.
@@ -87,9 +88,12 @@ func (f *Fields) addAvro(s registry.Schema) error {
 		if types == nil {
 			types = []avro.SchemaNode{declared.Type}
 		}
-		result := field{name: declared.Name, takesNumbers: true}
+		result := field{name: declared.Name}
 		var kinds []kind
 		for _, t := range types {
+			if _, name, isTimestamp := strings.Cut(t.LogicalType, "timestamp-"); isTimestamp {
+				result.unit = timestampUnit(name)
+			}
 			if t.Type == "null" {
 				result.isNullable = true
 			} else {
@@ -226,4 +230,9 @@ func jsonSchemaKind(name, format string) kind {
 		return booleanKind
 	}
 	return otherKind
+}
+
+func timestampUnit(name string) time.Duration {
+	units := map[string]time.Duration{"millis": time.Millisecond, "micros": time.Microsecond, "nanos": time.Nanosecond}
+	return units[name]
 }

@@ -156,8 +156,13 @@ func (r *Reader) checkName(name string, columns int) error {
 	return nil
 }
 
-// looksLikeData reports whether a cell is a number, a date or a time.
+// looksLikeData reports whether a cell is a number, a date, a time, an email address or a URL.
 func looksLikeData(cell string) bool {
+	user, host, _ := strings.Cut(cell, "@")
+	isAddress := user != "" && strings.Contains(host, ".") && !strings.Contains(cell, " ")
+	if isAddress || strings.HasPrefix(cell, "http://") || strings.HasPrefix(cell, "https://") {
+		return true
+	}
 	return strings.ContainsAny(cell, "0123456789") && strings.Trim(cell, "0123456789+-.,/:TZ ") == "" &&
 		!strings.ContainsAny(cell[:1], "TZ")
 }

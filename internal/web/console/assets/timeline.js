@@ -18,10 +18,11 @@ export function timeline(page, name) {
     const href = url('topic', { name, from: `@${new Date(step.start).toISOString()}` });
     return h('a', { href, title: label, 'aria-label': label }, filling);
   };
-  const content = slot(({ steps = [], stepSeconds, omitsTiered, error }) => {
+  const content = slot(({ steps = [], stepSeconds, omitsTiered, unplacedRecords, error }) => {
     if (!steps.length && !omitsTiered && !error) return null;
     const highest = Math.max(...steps.map((step) => Number(step.records)));
-    const remark = error ? `Unknown, because ${error}` : `An estimate, per ${duration(stepSeconds)}`;
+    const unplaced = unplacedRecords ? `, without ${plural(unplacedRecords, 'record')} at or after a timestamp in the future` : '';
+    const remark = error ? `Unknown, because ${error}` : `An estimate, per ${duration(stepSeconds)}${unplaced}`;
     return h(
       'section.card.timeline',
       h('header', h('h2', 'Records over time'), muted(remark), omitsTiered && button('Include tiered storage', loadTiered)),
