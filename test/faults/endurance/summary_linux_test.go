@@ -28,7 +28,7 @@ func describeRevision(root string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// markdown returns a text for docs/start/tested.md.
+// markdown returns the summary that is attached to a release.
 func (s summary) markdown() string {
 	var b strings.Builder
 	outcome := "passed"
