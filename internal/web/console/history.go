@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/queue"
 )
 
 const (
@@ -80,6 +81,7 @@ func (h *history) sample(ctx context.Context, cl *admin.Client, withSizes bool) 
 	defer cancel()
 	start := time.Now()
 	activity, _ := cl.ReadActivity(ctx, withSizes) // a failure leaves a gap, and the pages report its cause
+	maps.DeleteFunc(activity.Committed, func(group string, _ admin.Offsets) bool { return queue.IsRedriveGroup(group) })
 	// traffic holds the request counters of each broker.
 	traffic := sampleTraffic(ctx, cl, activity)
 	h.mu.Lock()

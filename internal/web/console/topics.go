@@ -5,11 +5,13 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"strconv"
 	"time"
 
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/client/ownership"
+	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/client/rebalance"
 	"github.com/moldau/moldau/internal/client/tieradmin"
 	"github.com/moldau/moldau/internal/client/undelete"
@@ -105,6 +107,12 @@ func listTopicGroups(s *session, r *http.Request) (any, error) {
 		if activity.Committed[g.Name][topic] != nil {
 			rows = append(rows, groupInTopic(g, topic, activity))
 		}
+	}
+	isUnread := func(g admin.GroupSummary) bool {
+		return activity.Committed[g.Name] == nil && !queue.IsRedriveGroup(g.Name)
+	}
+	if err == nil && slices.ContainsFunc(groups, isUnread) {
+		return incompleteList{rows: rows, warning: "the offsets of some groups are not known at the moment"}, nil
 	}
 	return listResult(rows, err)
 }

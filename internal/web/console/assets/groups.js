@@ -158,7 +158,7 @@ function confirmDeletion(page, name, type) {
     name,
     text:
       type === 'share'
-        ? 'Its start offsets and delivery state are deleted. ' +
+        ? 'Its start offsets and delivery state are deleted, and with them its unfinished and redriven jobs. ' +
           'Consumers that join it later start according to share.auto.offset.reset.'
         : 'Its committed offsets are deleted. Consumers that join it later start according to auto.offset.reset.',
     async submit({ accepted }) {
@@ -264,7 +264,8 @@ function previewDialog(name, { changes, warning }) {
 
 // queueEffect describes the reset of a queue's partition. It forgets which jobs are finished, and the redriven ones.
 function queueEffect(before, after, unfinished) {
-  const dropped = `Drops those of ${plural(unfinished, 'unfinished job')} that are before ${number(after)}`;
-  const repeated = after < before ? `${number(difference(before, after))} finished ones, and ` : '';
-  return `${dropped}. Runs ${repeated}all later jobs again.`;
+  if (after > before) return `Drops up to ${plural(unfinished, 'unfinished job')}, and runs all from ${number(after)} on.`;
+  const earlier = plural(Number(difference(before, after)), 'earlier job');
+  const redriven = after > 0 ? ` Drops any redriven job before ${number(after)}.` : '';
+  return `Runs ${earlier} and all later ones again.${redriven}`;
 }
