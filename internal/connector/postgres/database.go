@@ -171,6 +171,10 @@ func (d *Database) Connect(ctx context.Context) (*pgx.Conn, error) {
 		Close(conn)
 		return nil, pooled
 	}
+	if err := liftTimeouts(ctx, conn.PgConn()); err != nil {
+		Close(conn)
+		return nil, err
+	}
 	return conn, nil
 }
 
@@ -202,7 +206,7 @@ func (d *Database) ConnectForWriting(ctx context.Context) (*pgx.Conn, error) {
 		return nil, connector.Stopf("connect to PostgreSQL directly, or to a pool in session mode",
 			"%s is a pooler in transaction mode, which would give the sink's settings and locks to other clients", d)
 	}
-	var statements []string
+	statements := timeoutStatements(conn.PgConn())
 	for name, value := range sessionSettings() {
 		if name != "search_path" {
 			statements = append(statements, fmt.Sprintf("SET %s = '%s'", name, value))
@@ -241,6 +245,10 @@ func (d *Database) ConnectReplication(ctx context.Context) (*pgconn.PgConn, erro
 	conn, err := pgconn.ConnectConfig(ctx, &config.Config)
 	if err != nil {
 		return nil, fmt.Errorf("connect to PostgreSQL for replication: %w", err)
+	}
+	if err := liftTimeouts(ctx, conn, raiseSenderTimeout); err != nil {
+		Close(conn)
+		return nil, err
 	}
 	return conn, nil
 }

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -49,6 +50,34 @@ func StartPostgres(t Owner, settings ...string) *Postgres {
 	if out, err := initdb.CombinedOutput(); err != nil {
 		t.Fatalf("initdb: %v\n%s", err, out)
 	}
+	p.startUntilCleanup(t)
+	return p
+}
+
+// StartStandby runs a streaming standby of p. The settings add to those of p, and must have primary_conninfo.
+func (p *Postgres) StartStandby(t Owner, settings ...string) *Postgres {
+	t.Helper()
+	ports, err := freeport.Reserve(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	standby := &Postgres{
+		Port:     ports[0],
+		bin:      p.bin,
+		Dir:      postgresDirectory(t),
+		settings: slices.Concat(p.settings, settings),
+	}
+	backup := standby.command("pg_basebackup", "--dbname", p.URL("postgres"), "--pgdata", standby.Dir,
+		"--checkpoint=fast", "--no-sync", "--write-recovery-conf")
+	if out, err := backup.CombinedOutput(); err != nil {
+		t.Fatalf("pg_basebackup: %v\n%s", err, out)
+	}
+	standby.startUntilCleanup(t)
+	return standby
+}
+
+func (p *Postgres) startUntilCleanup(t Owner) {
+	t.Helper()
 	t.Cleanup(func() {
 		if p.server != nil {
 			_ = p.server.Signal(syscall.SIGQUIT) // the immediate shutdown; fails only if it has exited
@@ -56,7 +85,6 @@ func StartPostgres(t Owner, settings ...string) *Postgres {
 		}
 	})
 	p.Start(t)
-	return p
 }
 
 // URL returns the connection string for a database, as the superuser.
