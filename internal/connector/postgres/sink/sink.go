@@ -117,6 +117,9 @@ type session struct {
 	layouts        map[string]*layoutLog // by source
 	isReplica      bool                  // the role may run becomeReplica
 	lastAlteration string
+	// starts has the offsets of the feeds that have started since the last poll. The client gets them
+	// together, because each addition makes it load the metadata of all its topics.
+	starts map[string]map[int32]kgo.Offset
 }
 
 // A feed is the state of one route.
@@ -166,6 +169,7 @@ func (s *Sink) open(ctx context.Context) (*session, error) {
 		schemas:      s.options.Schemas(ctx),
 		feedsByTopic: map[string]*feed{},
 		layouts:      map[string]*layoutLog{},
+		starts:       map[string]map[int32]kgo.Offset{},
 	}
 	for _, route := range s.options.Routes {
 		opened.addFeed(route)
@@ -224,7 +228,7 @@ func (s *session) start(ctx context.Context) error {
 	return s.takeOver(ctx)
 }
 
-// startFeed begins to fetch at the stored positions.
+// startFeed has the next poll fetch from the stored positions.
 func (s *session) startFeed(ctx context.Context, f *feed) error {
 	if err := s.initializePositions(ctx, f); err != nil {
 		return err
@@ -235,12 +239,16 @@ func (s *session) startFeed(ctx context.Context, f *feed) error {
 		offsets[partition] = kgo.NoResetOffset().At(p.next).WithEpoch(p.leaderEpoch)
 	}
 	s.runner.Log.Info("writing a topic to a table", "topic", f.Topic, "table", f.table.name, "mode", f.table.mode())
-	s.kafka.AddConsumePartitions(map[string]map[int32]kgo.Offset{f.Topic: offsets})
+	s.starts[f.Topic] = offsets
 	f.isStarted = true
 	return nil
 }
 
 func (s *session) consumeUntil(ctx context.Context, deadline time.Time) error {
+	if len(s.starts) > 0 {
+		s.kafka.AddConsumePartitions(s.starts)
+		s.starts = map[string]map[int32]kgo.Offset{}
+	}
 	for time.Now().Before(deadline) {
 		polling, cancel := context.WithDeadline(ctx, deadline)
 		fetches := s.kafka.PollRecords(polling, batchRecordsMax)

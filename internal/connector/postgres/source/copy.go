@@ -129,6 +129,9 @@ func (s *stream) beginCopies(ctx context.Context) error {
 			return fmt.Errorf("begin to copy %s: %w", t.Name, err)
 		}
 	}
+	if err := s.writer.loadTopics(tables); err != nil {
+		return err
+	}
 	for _, r := range s.relations {
 		r.target = nil // it depends on the definition and the phase of its table
 	}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -33,6 +34,8 @@ type session struct {
 	reportedRows   int64
 	types          map[declaredType]field // the cache of fieldsOf
 	catalogVersion string                 // at the last comparison
+	lastReport     time.Time
+	isReportDue    bool // a commit has followed the last report
 }
 
 func (s *Source) runSession(ctx context.Context) error {
@@ -219,14 +222,36 @@ func (s *session) commit(ctx context.Context) error {
 		return err
 	}
 	s.committed = s.position
-	s.report()
+	s.countRows()
+	s.isReportDue = true
+	s.reportIfDue()
 	return nil
 }
 
-func (s *session) report() {
-	state := admin.ConnectorRunning
-	var tables []admin.ConnectorTable
+func (s *session) countRows() {
 	var rows int64
+	for _, t := range s.tables {
+		rows += t.rows
+	}
+	s.records.Add(rows - s.reportedRows)
+	s.reportedRows = rows
+}
+
+// reportPausePerTable spaces the reports that follow commits. Each visits all tables, and the first copy
+// of each table ends with a commit.
+const reportPausePerTable = 500 * time.Microsecond
+
+func (s *session) reportIfDue() {
+	if s.isReportDue && time.Since(s.lastReport) >= time.Duration(len(s.tables))*reportPausePerTable {
+		s.report()
+	}
+}
+
+func (s *session) report() {
+	s.isReportDue = false
+	s.lastReport = time.Now()
+	state := admin.ConnectorRunning
+	tables := make([]admin.ConnectorTable, 0, len(s.tables))
 	for _, t := range s.tables {
 		if t.isReadyToCopy() {
 			state = admin.ConnectorCopying
@@ -234,10 +259,7 @@ func (s *session) report() {
 		if t.current != nil || s.isListed(t.Name) {
 			tables = append(tables, s.statusOf(t))
 		}
-		rows += t.rows
 	}
-	s.records.Add(rows - s.reportedRows)
-	s.reportedRows = rows
 	var warnings []string
 	for _, f := range s.roleFindings {
 		warnings = append(warnings, f.Problem+"; "+f.Fix())

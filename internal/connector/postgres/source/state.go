@@ -165,7 +165,10 @@ func (t *table) isUsable() bool {
 }
 
 func (t *table) isReadyToCopy() bool {
-	return t.needsCopy() && t.isUsable() && time.Now().After(t.copyNotBefore)
+	if !t.needsCopy() || !t.isUsable() {
+		return false
+	}
+	return t.copyNotBefore.IsZero() || time.Now().After(t.copyNotBefore) // the clock costs more than the rest
 }
 
 // ResyncOptions are the value of a request for a resync.

@@ -198,6 +198,7 @@ func (s *stream) settle(ctx context.Context) error {
 		}
 	}
 	s.confirm()
+	s.reportIfDue()
 	if isComparisonDue {
 		return s.compare(ctx)
 	}

@@ -196,13 +196,37 @@ func (w *writer) writeWithHeaders(ctx context.Context, t *table, record *kgo.Rec
 	return w.write(ctx, t.output, record)
 }
 
+// loadTopics has the client load the metadata of the tables' topics together. It would otherwise load that
+// of all its topics again at the first record of each. franz-go has no call for this, so each topic gets a
+// record without a valid partition, which the client drops once it has the metadata.
+func (w *writer) loadTopics(tables []*table) error {
+	if err := w.begin(); err != nil {
+		return err
+	}
+	for _, t := range tables {
+		if t.Copy != nil {
+			w.client.Produce(context.Background(), &kgo.Record{Topic: t.Topic, Partition: -1}, nil /* promise */)
+		}
+	}
+	return nil
+}
+
+// begin begins a transaction, unless one is open.
+func (w *writer) begin() error {
+	if w.isInTransaction() {
+		return nil
+	}
+	if err := w.client.BeginTransaction(); err != nil {
+		return fmt.Errorf("begin a Kafka transaction: %w", err)
+	}
+	w.began = time.Now()
+	return nil
+}
+
 // write adds a record to the transaction, which it begins if necessary.
 func (w *writer) write(ctx context.Context, o *output, record *kgo.Record) error {
-	if !w.isInTransaction() {
-		if err := w.client.BeginTransaction(); err != nil {
-			return fmt.Errorf("begin a Kafka transaction: %w", err)
-		}
-		w.began = time.Now()
+	if err := w.begin(); err != nil {
+		return err
 	}
 	o.ends[record.Partition]++
 	o.isInTransaction[record.Partition] = true
