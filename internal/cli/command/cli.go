@@ -29,6 +29,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/resolver"
 )
 
 // ErrDrift makes the program exit with code 3, so that a script can tell a difference between the
@@ -77,6 +79,7 @@ type CLI struct {
 	credentials Credentials    // --command-config, --tls* and --sasl*
 
 	principal *atomic.Pointer[string] // see rememberPrincipal; may be nil
+	resolver  *resolver.Resolver      // of all connections to brokers; may be nil
 }
 
 // InterruptContext returns a context that ends at SIGINT or SIGTERM.
@@ -96,9 +99,9 @@ func UntilNextInterrupt(ctx context.Context) (context.Context, context.CancelFun
 }
 
 // New returns the state of an invocation. version may be empty, and env has the format of os.Environ.
-func New(version string, env []string, stdin io.Reader, stdout, stderr io.Writer) *CLI {
+func New(version string, environ []string, stdin io.Reader, stdout, stderr io.Writer) *CLI {
 	return &CLI{
-		Env:     env,
+		Env:     environ,
 		Stdin:   stdin,
 		Stdout:  stdout,
 		Stderr:  stderr,
@@ -107,6 +110,7 @@ func New(version string, env []string, stdin io.Reader, stdout, stderr io.Writer
 		Version: version,
 
 		principal: new(atomic.Pointer[string]),
+		resolver:  resolver.New(env.Real()),
 	}
 }
 

@@ -78,13 +78,15 @@ func (c *CLI) Target() (t Target, err error) {
 		return t, err
 	}
 	t.Dialer, t.Login, err = s.dialer(properties, c.Env)
+	t.Dialer.Resolver = c.resolver
+	t.Dialer.LookupTimeout = c.Timeout
 	return t, err
 }
 
 // WithContext returns a CLI for the cluster of a stored context. No connection flag or variable of c applies to
 // it, so that the credentials of one cluster do not go to the other.
 func (c *CLI) WithContext(name string) *CLI {
-	other := New(c.Version, nil /* env */, c.Stdin, c.Stdout, c.Stderr)
+	other := New(c.Version, nil /* environ */, c.Stdin, c.Stdout, c.Stderr)
 	other.Env = slices.DeleteFunc(slices.Clone(c.Env), func(variable string) bool {
 		return strings.HasPrefix(variable, "MOLDAU_") && !strings.HasPrefix(variable, "MOLDAU_CONFIG_DIR=")
 	})

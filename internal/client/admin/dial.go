@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -14,12 +15,18 @@ import (
 
 // Dial opens a connection. On failure it returns an error that names the address.
 func Dial(ctx context.Context, network, address string) (net.Conn, error) {
+	return Dialer{}.Dial(ctx, network, address)
+}
+
+func openSocket(ctx context.Context, network, address string) (net.Conn, error) {
 	d := net.Dialer{KeepAlive: 30 * time.Second}
-	conn, err := d.DialContext(ctx, network, address)
-	if err != nil {
-		return nil, &dialError{address: address, err: err}
-	}
-	return conn, nil
+	return d.DialContext(ctx, network, address)
+}
+
+// newDialError notes whether the cluster, and not the user, has supplied the address.
+func (d Dialer) newDialError(address string, err error) error {
+	isAdvertised := len(d.Seeds) > 0 && !slices.Contains(d.Seeds, address)
+	return &dialError{address: address, err: err, isAdvertised: isAdvertised}
 }
 
 // dialError is a failed connection attempt and its address.
@@ -54,7 +61,7 @@ func translateNetError(err error) error {
 		return err
 	}
 	described := describeDialError(dial, err)
-	if dial.isAdvertised {
+	if dial.isAdvertised && !isLookupTimeout(err) {
 		described.Hint = "the cluster advertises this address: if its broker runs (moldau cluster health), set " +
 			"that broker's advertised.listeners to an address that this client can reach"
 	}
@@ -67,6 +74,12 @@ func describeDialError(dial *dialError, err error) *Error {
 	var dns *net.DNSError
 	var opErr *net.OpError
 	switch {
+	case isLookupTimeout(err):
+		return &Error{
+			Message: fmt.Sprintf("the DNS lookup of %s timed out", host),
+			Hint:    "check that this machine's name servers respond; if they are slow, increase --timeout",
+			Err:     err,
+		}
 	case errors.As(err, &dns):
 		return &Error{
 			Message: fmt.Sprintf("cannot resolve host %s (in %s)", host, dial.address),

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"slices"
 	"strings"
 	"time"
 
@@ -18,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl"
 
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/resolver"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/security/tlsconfig"
 )
@@ -41,6 +41,10 @@ type Dialer struct {
 	// FirstResponseTimeout limits how long a client with these Options waits for a new connection and
 	// its first response. With 0, only the context of the request does.
 	FirstResponseTimeout time.Duration
+	// Resolver, if not nil, bridges slow DNS. A lookup then does not count as the silence of a broker.
+	Resolver *resolver.Resolver
+	// LookupTimeout limits the wait for the Resolver. With 0, only the context does.
+	LookupTimeout time.Duration
 }
 
 // Options returns the options that make a franz-go client connect in this way.
@@ -58,29 +62,31 @@ func (d Dialer) Options() []kgo.Opt {
 
 // Dial opens a connection and completes the TLS handshake, if there is one. It does not log in.
 func (d Dialer) Dial(ctx context.Context, network, address string) (net.Conn, error) {
-	target := address
-	if d.Redirect != nil {
-		target = d.Redirect(address)
-	}
-	conn, err := Dial(ctx, network, target)
-	// The error is worded differently for an address that the cluster, and not the user, has
-	// supplied.
-	if failed, ok := errors.AsType[*dialError](err); ok {
-		failed.isAdvertised = len(d.Seeds) > 0 && !slices.Contains(d.Seeds, target)
-	}
+	to, err := d.resolve(ctx, address)
 	if err != nil {
 		return nil, err
+	}
+	return d.dialRoute(ctx, network, to)
+}
+
+// dialRoute is Dial after the lookup.
+func (d Dialer) dialRoute(ctx context.Context, network string, to route) (net.Conn, error) {
+	conn, err := to.Dial(ctx, func(ctx context.Context, address string) (net.Conn, error) {
+		return openSocket(ctx, network, address)
+	})
+	if err != nil {
+		return nil, d.newDialError(to.target, err)
 	}
 	if d.TLS == nil {
 		return conn, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
-	encrypted := tls.Client(conn, d.TLS.Client(address))
+	encrypted := tls.Client(conn, d.TLS.Client(to.address))
 	if err := encrypted.HandshakeContext(ctx); err != nil {
 		_ = conn.Close() // it may be closed already
 		// ExplainDial and Explain reword the errors of crypto/tls for an operator.
-		return nil, TLSError(address, tlsconfig.ExplainDial(err))
+		return nil, TLSError(to.address, tlsconfig.ExplainDial(err))
 	}
 	return encrypted, nil
 }

@@ -23,10 +23,14 @@ func (d Dialer) DialResponsive(ctx context.Context, network, address string) (ne
 	if d.FirstResponseTimeout == 0 {
 		return d.Dial(ctx, network, address)
 	}
+	to, err := d.resolve(ctx, address)
+	if err != nil {
+		return nil, err
+	}
 	deadline := time.Now().Add(d.FirstResponseTimeout)
 	ctx, cancel := context.WithDeadlineCause(ctx, deadline, errSilent)
 	defer cancel()
-	conn, err := d.Dial(ctx, network, address)
+	conn, err := d.dialRoute(ctx, network, to)
 	if err != nil {
 		if errors.Is(context.Cause(ctx), errSilent) {
 			return nil, d.silenceError(address)

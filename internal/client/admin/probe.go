@@ -53,7 +53,7 @@ type Responding struct {
 // it returns the joined errors of all. A client must not get the others as seeds: it keeps sending
 // requests to its seeds in turn, and does not retry every request after a refused connection.
 func (d Dialer) FindResponding(ctx context.Context, addresses []string, timeout time.Duration) (Responding, error) {
-	ctx, cancel := context.WithCancel(ctx)
+	probing, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var found Responding
 	var first sync.Once
@@ -62,7 +62,7 @@ func (d Dialer) FindResponding(ctx context.Context, addresses []string, timeout 
 	var wg sync.WaitGroup
 	for i, address := range addresses {
 		wg.Go(func() {
-			errs[i] = d.probe(ctx, address, timeout, func(conn net.Conn) {
+			errs[i] = d.probe(probing, address, timeout, func(conn net.Conn) {
 				first.Do(func() { found.ConnectTime = time.Since(begun) })
 				if len(addresses) == 1 {
 					found.Cluster = requestBrokersBriefly(ctx, conn, found.ConnectTime)
@@ -80,6 +80,7 @@ func (d Dialer) FindResponding(ctx context.Context, addresses []string, timeout 
 	if len(found.Addresses) == 0 {
 		return found, errors.Join(errs...)
 	}
+	d.resolveBrokers(ctx, found.Cluster)
 	return found, nil
 }
 
@@ -122,10 +123,14 @@ func requestBrokers(ctx context.Context, conn net.Conn) (*kmsg.MetadataResponse,
 // settings. The error describes what was found instead and includes a hint. If all is well, it
 // calls use with the connection before it closes that.
 func (d Dialer) probe(ctx context.Context, address string, timeout time.Duration, use func(net.Conn)) error {
+	to, err := d.resolve(ctx, address) // the timeout is for the broker
+	if err != nil {
+		return Translate(err)
+	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	begun := time.Now()
-	conn, err := d.Dial(ctx, "tcp", address)
+	conn, err := d.dialRoute(ctx, "tcp", to)
 	var response []byte
 	if err == nil {
 		defer conn.Close()

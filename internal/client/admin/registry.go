@@ -94,7 +94,7 @@ func (d Dialer) HTTPTransport() *http.Transport {
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	if d.TLS != nil {
 		// Redirect and Seeds are left out, because they apply only to the brokers' Kafka listeners.
-		transport = &http.Transport{DialTLSContext: Dialer{TLS: d.TLS}.Dial}
+		transport = &http.Transport{DialTLSContext: Dialer{TLS: d.TLS, Resolver: d.Resolver}.Dial}
 	}
 	transport.MaxIdleConnsPerHost = ConcurrentReadsMax
 	return transport

@@ -25,22 +25,27 @@ const SilenceMax = 20 * time.Second
 var ErrSilent = errors.New("the connection to PostgreSQL has gone silent, as after a failover")
 
 // IsServing reports whether the server process with this ID exists and does not wait for its client.
-// If the server rejects the question, as at its limit of connections, it is taken to be serving.
+// If the server rejects the question, as at its limit of connections, it is taken to be serving. The
+// same holds while DNS does not respond.
 func (d *Database) IsServing(ctx context.Context, pid uint32) bool {
 	const query = `SELECT EXISTS (SELECT FROM pg_catalog.pg_stat_activity
 		WHERE pid = $1::int AND pid <> pg_catalog.pg_backend_pid() AND wait_event_type IS DISTINCT FROM 'Client'
 			AND usename = session_user AND datname = pg_catalog.current_database())`
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
-	defer cancel()
 	config, err := d.readPoolerConfig()
 	if err != nil {
 		return true
 	}
+	config.ConnectTimeout = connectTimeout // it does not include the lookup
 	conn, err := pgx.ConnectConfig(ctx, config)
+	if lookup, ok := errors.AsType[*net.DNSError](err); ok && !lookup.IsNotFound {
+		return true
+	}
 	if err != nil {
 		return SQLState(err) != ""
 	}
 	defer Close(conn)
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
 	var isServing bool
 	err = conn.QueryRow(ctx, query, pgx.QueryExecModeExec, pid).Scan(&isServing)
 	return isServing || SQLState(err) != ""

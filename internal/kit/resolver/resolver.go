@@ -1,4 +1,6 @@
-package peer
+// Package resolver keeps slow or failing DNS from stopping nodes and clients. Looking up a host and
+// connecting to it are separate steps, so that each can have its own time limit.
+package resolver
 
 import (
 	"context"
@@ -17,14 +19,13 @@ const (
 	hostsMax = 1024
 )
 
-// Resolver keeps slow or failing DNS from stopping a cluster. Every connection asks DNS, so that a
-// node that has moved is found at once. If the lookup is slow or fails, the connection uses the host's
-// last known addresses. The Hello request detects an address that another node has taken over.
+// Resolver remembers the addresses of hosts. Every connection asks DNS, so that a node that has moved
+// is found at once. If the lookup is slow or fails, the connection uses the host's last known addresses.
 //
-// A lookup outlives the attempt that started it. A node that knows no address yet therefore connects
+// A lookup outlives the attempt that started it. A caller that knows no address yet therefore connects
 // on a retry, however short the deadline of each attempt is. A Resolver is safe for concurrent use.
 type Resolver struct {
-	clock env.Clock
+	env   env.Env
 	dns   env.DNS // nil if the network has none
 	tasks *env.Tasks
 	mu    struct {
@@ -44,9 +45,9 @@ type lookup struct {
 	err    error
 }
 
-// NewResolver returns a Resolver that knows no host. The caller must close it.
-func NewResolver(e env.Env) *Resolver {
-	r := &Resolver{clock: e.Clock, tasks: env.NewTasks(context.Background(), e)}
+// New returns a Resolver that knows no host. It has goroutines only while lookups are in progress.
+func New(e env.Env) *Resolver {
+	r := &Resolver{env: e, tasks: env.NewTasks(context.Background(), e)}
 	r.dns, _ = e.Net.(env.DNS)
 	r.mu.known = make(map[string][]net.IPAddr)
 	r.mu.pending = make(map[string]*lookup)
@@ -75,7 +76,7 @@ func (r *Resolver) startLookup(host string) *lookup {
 	if l != nil || r.mu.closed || len(r.mu.pending) >= hostsMax {
 		return l
 	}
-	l = &lookup{slowAt: r.clock.Now().Add(lookupPatience), last: r.mu.known[host], done: make(chan struct{})}
+	l = &lookup{slowAt: r.env.Clock.Now().Add(lookupPatience), last: r.mu.known[host], done: make(chan struct{})}
 	r.mu.pending[host] = l
 	r.tasks.Go("DNS lookup", func(ctx context.Context) {
 		l.addrs, l.err = r.dns.LookupHost(ctx, host)
@@ -98,22 +99,29 @@ func (r *Resolver) finishLookup(host string, l *lookup) {
 	r.mu.known[host] = l.addrs
 }
 
-// await returns the addresses to connect to. isStale means that they are the last known ones.
-func (l *lookup) await(ctx context.Context, clock env.Clock) (addrs []net.IPAddr, isStale bool, err error) {
+// Resolve returns the route to address (host:port). If r is nil, the route leaves the lookup to the dial.
+func (r *Resolver) Resolve(ctx context.Context, address string) (Route, error) {
+	host, port, _ := net.SplitHostPort(address) // the dial reports a malformed address
+	l := r.startLookup(host)
+	if l == nil {
+		return Route{address: address}, nil
+	}
+	route := Route{env: &r.env, port: port, ips: l.last, isStale: true}
 	var slow <-chan time.Time
 	if l.last != nil {
-		timer := clock.NewTimer(l.slowAt.Sub(clock.Now()))
+		timer := r.env.Clock.NewTimer(l.slowAt.Sub(r.env.Clock.Now()))
 		defer timer.Stop()
 		slow = timer.C()
 	}
 	select {
 	case <-ctx.Done():
-		return nil, false, ctx.Err()
+		return Route{}, ctx.Err()
 	case <-slow:
 	case <-l.done:
 		if l.err == nil || l.last == nil {
-			return l.addrs, false, l.err
+			return Route{env: &r.env, port: port, ips: l.addrs}, l.err
 		}
+		route.LookupErr = l.err
 	}
-	return l.last, true, nil
+	return route, nil
 }

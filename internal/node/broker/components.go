@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/moldau/moldau/internal/config"
+	"github.com/moldau/moldau/internal/kit/resolver"
 	"github.com/moldau/moldau/internal/node/api"
 	"github.com/moldau/moldau/internal/node/coordinator/transactions"
 	"github.com/moldau/moldau/internal/node/observe/status"
@@ -130,8 +131,8 @@ func (b *Broker) createPeers() {
 	b.incarnation = ident.NewUUID(b.env.Rand) // tells this start of the node from earlier ones
 	// paths tells a refusal by a proxy or a firewall from the exit of the other node's process.
 	paths := peer.NewPaths(func(id ident.BrokerID) bool { return b.server.IsConnectedTo(id) })
-	resolver := peer.NewResolver(b.env)
-	b.onStop(resolver.Close)
+	hosts := resolver.New(b.env)
+	b.onStop(hosts.Close)
 	newDialer := func(s config.Security) *peer.Dialer {
 		return &peer.Dialer{
 			Env:            b.env,
@@ -139,7 +140,7 @@ func (b *Broker) createPeers() {
 			Self:           b.identity,
 			OnWrongCluster: b.meetForeignNode,
 			Paths:          paths,
-			Resolver:       resolver,
+			Resolver:       hosts,
 		}
 	}
 	b.brokerDialer = newDialer(b.config.InterBrokerSecurity())

@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldau/moldau/internal/config"
 	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/kit/resolver"
 	"github.com/moldau/moldau/internal/node/listener/audit"
 	"github.com/moldau/moldau/internal/node/listener/httpserver"
 	"github.com/moldau/moldau/internal/node/listener/prelogin"
@@ -36,10 +37,11 @@ type ConsoleOptions struct {
 	Version           string
 	ClusterID         string
 	NodeID            int32
-	Hosts             []string // the node's own host names, which browsers may use
-	Advertised, Local string   // the listener's address as advertised, and for this process
-	Bootstrap         string   // the address to suggest to clients
-	Mechanisms        []string // of SASL; empty if the listener needs no login
+	Hosts             []string           // the node's own host names, which browsers may use
+	Advertised, Local string             // the listener's address as advertised, and for this process
+	Resolver          *resolver.Resolver // the node's own
+	Bootstrap         string             // the address to suggest to clients
+	Mechanisms        []string           // of SASL; empty if the listener needs no login
 	TLS               func() *tlsconfig.Context
 	// CheckLogin verifies the credentials from a browser.
 	CheckLogin func(ctx context.Context, host string, c saslclient.Config) (saslclient.Verdict, error)
@@ -87,6 +89,7 @@ func (b *Broker) startConsole(newConsole func(ConsoleOptions) (Console, error)) 
 		o.Hosts = append(o.Hosts, l.Host)
 	}
 	o.Advertised, o.Local, o.TLS = b.accessTo(c.Listener)
+	o.Resolver = b.brokerDialer.Resolver
 	o.Bootstrap = b.bootstrapForClients(o.Advertised)
 	for _, m := range b.sasl.config.Listeners[c.Listener] {
 		o.Mechanisms = append(o.Mechanisms, m.Name)

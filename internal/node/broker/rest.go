@@ -8,6 +8,7 @@ import (
 	"github.com/moldau/moldau/internal/config"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/kit/metric"
+	"github.com/moldau/moldau/internal/kit/resolver"
 	"github.com/moldau/moldau/internal/node/listener/httpserver"
 	"github.com/moldau/moldau/internal/node/listener/prelogin"
 	"github.com/moldau/moldau/internal/security/saslclient"
@@ -35,6 +36,7 @@ type RESTOptions struct {
 	ClusterID string
 	// Advertised is the address of the Kafka listener, and Local the one to dial in its place.
 	Advertised, Local string
+	Resolver          *resolver.Resolver        // the node's own
 	TLS               func() *tlsconfig.Context // nil if that listener has no TLS
 	RequestsMax       int                       // limits the requests that hold a Kafka client at once
 	MemoryBytes       int                       // limits the memory of all requests
@@ -72,6 +74,7 @@ func (b *Broker) serveREST(newProxy func(RESTOptions) RESTProxy) (err error) {
 		Registry:      b.registryTransport,
 	}
 	o.Advertised, o.Local, o.TLS = b.accessTo(c.Listener)
+	o.Resolver = b.brokerDialer.Resolver
 	proxy := newProxy(o)
 	b.restProxy.Store(&proxy)
 	b.onStop(proxy.Close)

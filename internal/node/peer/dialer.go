@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/resolver"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 	"github.com/moldau/moldau/internal/security/tlsconfig"
@@ -59,7 +60,7 @@ type Dialer struct {
 	// Paths, if not nil, tells a refusal by a proxy or a firewall from the exit of a process.
 	Paths *Paths
 	// Resolver, if not nil, bridges outages of DNS. The dialers of a node share it.
-	Resolver *Resolver
+	Resolver *resolver.Resolver
 }
 
 // Dial connects to the node at addr (host:port) and exchanges identities. want is the expected node

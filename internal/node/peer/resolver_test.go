@@ -13,6 +13,7 @@ import (
 
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memnet"
+	"github.com/moldau/moldau/internal/kit/resolver"
 )
 
 // answer is what a name server says about every host. Without IPs, the lookup fails.
@@ -46,7 +47,7 @@ func TestDialSurvivesSlowAndFailingDNS(t *testing.T) {
 		d := newDialer(network)
 		dns := &netWithDNS{Net: d.Env.Net}
 		d.Env.Net = dns
-		d.Resolver = NewResolver(d.Env)
+		d.Resolver = resolver.New(d.Env)
 		defer d.Resolver.Close()
 		expect := func(a answer, took time.Duration, want string) {
 			t.Helper()
@@ -62,6 +63,8 @@ func TestDialSurvivesSlowAndFailingDNS(t *testing.T) {
 				t.Errorf("got %v after %v, want %s after %v", err, time.Since(start), want, took)
 			}
 		}
+		const lookupPatience, nextAddressDelay = 100 * time.Millisecond, 250 * time.Millisecond
+		const staleAddressTimeout = 2 * time.Second
 		const success = "<nil>"
 		slow := answer{ips: []string{remoteHost}, delay: 5 * time.Second}
 		expect(answer{}, 0, "no such host")

@@ -24,6 +24,7 @@ import (
 	"github.com/moldau/moldau/internal/config"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/kit/fair"
+	"github.com/moldau/moldau/internal/kit/resolver"
 	"github.com/moldau/moldau/internal/security/saslclient"
 	"github.com/moldau/moldau/internal/security/tlsconfig"
 	"github.com/moldau/moldau/streams/serde/registry"
@@ -40,8 +41,10 @@ type Options struct {
 	// Advertised is the host:port under which the broker advertises Config.Listener, and Local the one
 	// at which this process reaches it. They differ behind a port mapping.
 	Advertised, Local string
-	Bootstrap         string   // the host:port to suggest to clients
-	Mechanisms        []string // of SASL; empty if the listener needs no login
+	// Resolver looks up the names of the other brokers. It may be nil.
+	Resolver   *resolver.Resolver
+	Bootstrap  string   // the host:port to suggest to clients
+	Mechanisms []string // of SASL; empty if the listener needs no login
 	// TLS returns the settings with which the console connects to the brokers. They lack the node's
 	// certificate, so that no user gets its identity. TLS is nil if the listener has no TLS.
 	TLS func() *tlsconfig.Context

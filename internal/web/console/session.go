@@ -68,6 +68,7 @@ func (c *Console) dialer(mechanism saslclient.Mechanism) admin.Dialer {
 	dialer := admin.Dialer{
 		SASL:                 mechanism,
 		FirstResponseTimeout: 3 * time.Second,
+		Resolver:             c.opt.Resolver,
 		Redirect: func(address string) string {
 			// Behind a port mapping, this process reaches its own broker at another address.
 			if address == c.opt.Advertised {

@@ -84,7 +84,7 @@ func (c *client) connect() error {
 }
 
 func (c *client) dial(ctx context.Context, network, address string) (net.Conn, error) {
-	dialer := admin.Dialer{Redirect: func(address string) string {
+	dialer := admin.Dialer{Resolver: c.opt.Resolver, Redirect: func(address string) string {
 		if address == c.opt.Advertised {
 			return c.opt.Local
 		}

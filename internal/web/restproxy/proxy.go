@@ -19,6 +19,7 @@ import (
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/kit/fair"
 	"github.com/moldau/moldau/internal/kit/metric"
+	"github.com/moldau/moldau/internal/kit/resolver"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/security/saslclient"
 	"github.com/moldau/moldau/internal/security/tlsconfig"
@@ -32,6 +33,8 @@ type Options struct {
 	ClusterID string
 	// Advertised is the address of the Kafka listener to use, and Local is dialed in its place.
 	Advertised, Local string
+	// Resolver looks up the names of the other brokers. It may be nil.
+	Resolver *resolver.Resolver
 	// TLS returns the current settings for that listener. It is nil if the listener has no TLS.
 	TLS func() *tlsconfig.Context
 	// RequestsMax limits the requests that have a Kafka client. It must be at least 2: one for a

@@ -24,6 +24,7 @@ import (
 	"github.com/moldau/moldau/internal/config"
 	"github.com/moldau/moldau/internal/core/formation"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/resolver"
 	"github.com/moldau/moldau/internal/node/control/cluster"
 	"github.com/moldau/moldau/internal/node/control/quorum"
 	"github.com/moldau/moldau/internal/node/peer"
@@ -54,7 +55,7 @@ type Options struct {
 	// FormerVoters are the endpoints of the other voters in a metadata log that the node has just set
 	// aside. They serve as seeds if the configuration names no other node.
 	FormerVoters []ident.Endpoints
-	Resolver     *peer.Resolver // may be nil
+	Resolver     *resolver.Resolver // may be nil
 }
 
 // Manager takes a node from its start to its membership in a cluster. The node looks for its
