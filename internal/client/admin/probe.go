@@ -56,6 +56,7 @@ func (d Dialer) FindResponding(ctx context.Context, addresses []string, timeout 
 	probing, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var found Responding
+	var cluster *kmsg.MetadataResponse
 	var first sync.Once
 	begun := time.Now()
 	errs := make([]error, len(addresses))
@@ -63,10 +64,10 @@ func (d Dialer) FindResponding(ctx context.Context, addresses []string, timeout 
 	for i, address := range addresses {
 		wg.Go(func() {
 			errs[i] = d.probe(probing, address, timeout, func(conn net.Conn) {
-				first.Do(func() { found.ConnectTime = time.Since(begun) })
-				if len(addresses) == 1 {
-					found.Cluster = requestBrokersBriefly(ctx, conn, found.ConnectTime)
-				}
+				first.Do(func() {
+					found.ConnectTime = time.Since(begun)
+					cluster = requestBrokersBriefly(ctx, conn, found.ConnectTime)
+				})
 				time.AfterFunc(probeGrace, cancel)
 			})
 		})
@@ -80,7 +81,10 @@ func (d Dialer) FindResponding(ctx context.Context, addresses []string, timeout 
 	if len(found.Addresses) == 0 {
 		return found, errors.Join(errs...)
 	}
-	d.resolveBrokers(ctx, found.Cluster)
+	d.resolveBrokers(ctx, cluster)
+	if len(addresses) == 1 {
+		found.Cluster = cluster
+	}
 	return found, nil
 }
 

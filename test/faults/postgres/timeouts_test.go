@@ -3,49 +3,45 @@ package postgres
 import (
 	"fmt"
 	"testing"
-
-	"github.com/jackc/pgx/v5/pgconn"
-
-	"github.com/moldau/moldau/internal/connector/postgres"
 )
 
-// The server lists its timeouts, so the test fails when a new version adds one.
-func TestNoTimeoutOfTheDatabaseApplies(t *testing.T) {
+// setTimeouts sets all timeouts that a database can have. The server lists them, so the tests fail when a
+// new version adds one. The function timeouts returns those that apply to a session.
+func (r *rig) setTimeouts() {
+	const all = `FROM pg_catalog.pg_settings
+		WHERE name LIKE '%\_timeout' AND context = 'user' AND name <> 'wal_sender_timeout'`
+	r.exec(`CREATE FUNCTION timeouts() RETURNS text LANGUAGE sql
+		AS $$SELECT coalesce(string_agg(name, ' '), 'none') ` + all + ` AND setting <> '0'$$`)
+	r.exec(r.query(fmt.Sprintf("SELECT 'ALTER DATABASE %s SET ' || name || ' = 60000;' %s", r.name, all)))
+}
+
+func TestSourceHasNoTimeoutOfTheDatabase(t *testing.T) {
 	t.Parallel()
-	r := newRig(t)
-	const timeouts = "FROM pg_catalog.pg_settings WHERE name LIKE '%\\_timeout' AND context = 'user'"
-	r.exec(r.query(fmt.Sprintf("SELECT 'ALTER DATABASE %s SET ' || name || ' = 30000;' %s", r.name, timeouts)))
-	database, err := postgres.OpenDatabase(r.dsnFile)
-	if err != nil {
-		t.Fatal(err)
+	r := withSource(newRig(t), plainTable)
+	r.setTimeouts()
+	r.exec("ALTER DATABASE " + r.name + " SET wal_sender_timeout = '200ms'")
+	r.exec(`CREATE TABLE seen (timeouts text);
+		CREATE FUNCTION note() RETURNS event_trigger LANGUAGE plpgsql
+			AS 'BEGIN INSERT INTO public.seen SELECT public.timeouts(); END';
+		CREATE EVENT TRIGGER note ON ddl_command_end WHEN TAG IN ('CREATE PUBLICATION') EXECUTE FUNCTION note()`)
+	r.stream("a")
+	r.await("SELECT DISTINCT timeouts FROM seen", "none")
+
+	sender := "SELECT active_pid FROM pg_replication_slots WHERE slot_name = '" + r.slot() + "'"
+	before := r.query(sender)
+	r.exec("SELECT pg_sleep(1.5)") // longer than the time between two heartbeats
+	if after := r.query(sender); before == "" || after != before {
+		t.Errorf("the slot was read by the process %q, and then by %q", before, after)
 	}
-	expect := func(kind string, conn *pgconn.PgConn, want string) {
-		defer postgres.Close(conn)
-		query := "SELECT string_agg(name || '=' || setting, ' ') " + timeouts + " AND setting <> '0'"
-		if kind != "replication" {
-			query += " AND name <> 'wal_sender_timeout'"
-		}
-		results, err := conn.Exec(t.Context(), query).ReadAll()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got := string(results[0].Rows[0][0]); got != want {
-			t.Errorf("a connection for %s has the timeouts %q, want %q", kind, got, want)
-		}
-	}
-	reading, err := database.Connect(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	expect("reading", reading.PgConn(), "")
-	writing, err := database.ConnectForWriting(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	expect("writing", writing.PgConn(), "")
-	replication, err := database.ConnectReplication(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	expect("replication", replication, "wal_sender_timeout=60000")
+}
+
+func TestSinkHasNoTimeoutOfTheDatabase(t *testing.T) {
+	r := newSinkRig(t, "CREATE TABLE t (id int PRIMARY KEY, timeouts text)")
+	r.setTimeouts()
+	r.exec(`CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN new.timeouts = timeouts(); RETURN new; END';
+		CREATE TRIGGER note BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION note();
+		ALTER TABLE t ENABLE ALWAYS TRIGGER note`)
+	r.startSink()
+	r.produce(`{"id":1,"timeouts":""}`)
+	r.await("SELECT timeouts FROM t", "none")
 }
