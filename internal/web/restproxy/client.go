@@ -84,18 +84,20 @@ func (c *client) connect() error {
 }
 
 func (c *client) dial(ctx context.Context, network, address string) (net.Conn, error) {
-	dialer := admin.Dialer{Resolver: c.opt.Resolver, Redirect: func(address string) string {
-		if address == c.opt.Advertised {
-			return c.opt.Local
-		}
-		return address
-	}}
+	dialer := admin.Dialer{
+		Resolver:             c.opt.Resolver,
+		FirstResponseTimeout: brokerTimeout,
+		Redirect: func(address string) string {
+			if address == c.opt.Advertised {
+				return c.opt.Local
+			}
+			return address
+		},
+	}
 	if c.opt.TLS != nil {
 		dialer.TLS = c.opt.TLS()
 	}
-	ctx, cancel := context.WithTimeout(ctx, brokerTimeout)
-	defer cancel()
-	return dialer.Dial(ctx, network, address)
+	return dialer.DialResponsive(ctx, network, address)
 }
 
 // OnBrokerThrottle implements kgo.HookBrokerThrottle.
