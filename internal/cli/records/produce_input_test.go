@@ -185,7 +185,7 @@ func TestKeyAndTimestampFromTheValue(t *testing.T) {
 		{timestampFrom: ".value.at", want: "has no zone"},
 		{timestampFrom: ".value.seconds * 1000", want: "at 1767225600500"},
 		{timestampFrom: ".value.seconds", want: "add * 1000"},
-		{timestampFrom: ".value.id", want: "outside the supported years"},
+		{timestampFrom: ".value.id", want: "too large for Unix milliseconds"},
 		{timestampFrom: ".value.absent", want: "has no result"},
 	} {
 		o := inputOptions{keyFrom: c.keyFrom, timestampFrom: c.timestampFrom, zone: c.zone}

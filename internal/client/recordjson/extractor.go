@@ -168,7 +168,8 @@ func parseTimestamp(text []byte, times *timetext.Parser) (time.Time, error) {
 		return t, err
 	}
 	if err := timetext.CheckUnixNumber(string(text), millis, time.Millisecond); err != nil {
-		return time.Time{}, fmt.Errorf("the timestamp %w; if it has seconds, add * 1000 to the expression", err)
+		return time.Time{}, fmt.Errorf("the timestamp %w; convert its unit in the expression: "+
+			"for seconds, add * 1000", err)
 	}
 	return time.UnixMilli(int64(math.Round(millis))), nil
 }

@@ -19,7 +19,7 @@ func TestWebhookIsStoredAsItIsSent(t *testing.T) {
 	sender.expect(200, post("key="+url.QueryEscape(`.value.id // ""`)), "")
 
 	sender.expect(422, post("key=.value.absent"), body, "has no result")
-	sender.expect(422, post("timestamp=.value.repository.id"), body, "supported years")
+	sender.expect(422, post("timestamp=.value.repository.id"), body, "too large for Unix milliseconds")
 	sender.expect(400, post("key=.repository.id"), body, "write .value.repository")
 	sender.expect(400, post("key="+url.QueryEscape("[range(1e9)]")), body, "cannot contain")
 	sender.expect(400, post("kye=.value.id"), body, "unknown parameter")
