@@ -91,8 +91,6 @@ def adapt_page(page, files, source_url):
     Unlike GitHub, that needs four spaces for each level of a list and blank lines around its items,
     and it shows the backslash before a pipe in a table's code.
     """
-    if page.match("adr/0*"):  # They would outrank the guides. Their index can be found.
-        yield "---\nsearch: {exclude: true}\n---"
     columns = [0]  # where the text of the page and of each open list item starts
     is_code = False
     for line in page.read_text().splitlines():

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -31,8 +30,7 @@ func TestCommandsInGuides(t *testing.T) {
 	}
 	checked := 0
 	for _, name := range names {
-		isHistory := name == "CHANGELOG.md" || path.Dir(name) == "docs/adr"
-		if isHistory {
+		if name == "CHANGELOG.md" {
 			continue
 		}
 		text, err := fs.ReadFile(repository, name)

@@ -23,7 +23,7 @@ var tierKeys = []keyDef{
 	// This is moldau.remote.storage.deletion.grace.ms. In a takeover, this cluster becomes the
 	// owner of objects that another cluster has written.
 	// A cluster that starts on cloned disks cannot tell that from a restart of all brokers, and its
-	// stopped original still needs the objects (ADR 0050).
+	// stopped original still needs the objects (docs/internals/tiers-and-backups.md).
 	{RemoteGraceKey, TypeLong, "86400000", atLeast(0), clusterWide, implemented,
 		"Time in milliseconds for which no objects are deleted after a restart of all brokers or a takeover, " +
 			"because another cluster may need them."},

@@ -38,7 +38,7 @@ func (s SASL) StaticUsers() []StaticUser {
 // hasKafkaStyleJAAS reports whether sasl.jaas.config is set with the prefix of a listener and a
 // mechanism, or through a JAAS file. Kafka accepts a listener's JAAS line only in these ways, so
 // such a line admits exactly the users that it admits on Kafka. Any other line can admit more:
-// SCRAM accepts its user_NAME options, and PLAIN without any accepts the SCRAM users (ADR 0048).
+// SCRAM accepts its user_NAME options, and PLAIN without any accepts the SCRAM users (docs/internals/security.md).
 func (r *reader) hasKafkaStyleJAAS(listener, mechanism string) bool {
 	return r.isSet(mechanismPrefix(listener, mechanism) + jaasKey)
 }

@@ -31,7 +31,7 @@ type RemoteStorage struct {
 	Compress bool
 	// GraceMs is the time for which no objects are deleted after a restart of all brokers, or after
 	// taking the objects over from another cluster, because another cluster may still need them
-	// (ADR 0050).
+	// (docs/internals/tiers-and-backups.md).
 	GraceMs int64
 
 	TaskInterval       time.Duration // between passes that upload and delete segments

@@ -8,7 +8,7 @@ const (
 	// UndeleteRetentionKey is the broker config that says how long deleted records can be restored.
 	UndeleteRetentionKey = "moldau.undelete.retention.ms"
 	// UndeleteSourceKey and UndeleteProducerKey are set on a topic while `moldau topic undelete`
-	// copies records into it (ADR 0107).
+	// copies records into it (docs/internals/set-aside.md).
 	UndeleteSourceKey   = "moldau.undelete.source"
 	UndeleteProducerKey = "moldau.undelete.producer.id"
 )

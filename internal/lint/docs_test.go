@@ -4,9 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"io/fs"
-	"path"
 	"regexp"
-	"strings"
 	"testing"
 )
 
@@ -40,32 +38,11 @@ func exists(name string) bool {
 	return err == nil
 }
 
-const maxADRLines = 60
-
-// TestADRs checks the format of the architecture decision records, and that an ADR mentions each
-// direct dependency in go.mod.
-func TestADRs(t *testing.T) {
+// TestDependencies checks that the documents give a reason for each direct dependency in go.mod.
+func TestDependencies(t *testing.T) {
 	t.Parallel()
-	var all bytes.Buffer
-	err := walk(func(name string, text []byte) error {
-		if path.Dir(name) != "docs/adr" || path.Base(name) == "README.md" {
-			return nil
-		}
-		all.Write(text)
-		number, _, _ := strings.Cut(path.Base(name), "-")
-		if !bytes.HasPrefix(text, []byte("# "+number+": ")) {
-			t.Errorf("%s: an ADR must begin with its number and title: # %s: …", name, number)
-		}
-		if n := bytes.Count(text, []byte("\n")); n > maxADRLines {
-			t.Errorf("%s has %d lines; split an ADR that needs more than %d", name, n, maxADRLines)
-		}
-		for _, part := range []string{"Context", "Decision", "Rejected", "Consequence"} {
-			if !bytes.Contains(text, []byte("\n## "+part+"\n")) {
-				t.Errorf("%s has no section %q", name, part)
-			}
-		}
-		return nil
-	})
+	const name = "docs/internals/dependencies.md"
+	page, err := fs.ReadFile(repository, name)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,8 +56,8 @@ func TestADRs(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, r := range mod.Require {
-		if !r.Indirect && !bytes.Contains(all.Bytes(), []byte("`"+r.Path+"`")) {
-			t.Errorf("go.mod requires %s, but no ADR in docs/adr gives the reason and its size", r.Path)
+		if !r.Indirect && !bytes.Contains(page, []byte("`"+r.Path+"`")) {
+			t.Errorf("go.mod requires %s, but %s does not give the reason", r.Path, name)
 		}
 	}
 }

@@ -54,7 +54,7 @@ const (
 	brokerCode = belowNode + " internal/node internal/sim internal/tools"
 )
 
-// importRules enforces the layers of ARCHITECTURE.md and the choices of ADR 0005.
+// importRules enforces the layers of ARCHITECTURE.md and the choices of docs/internals/dependencies.md.
 var importRules = []importRule{
 	{
 		layer:  ".$",
@@ -638,7 +638,7 @@ func checkImport(dir string, isTest bool, imported string) error {
 	isLibrary := !isOwn && strings.Contains(host, ".")
 	switch {
 	case restriction == nil && isLibrary:
-		return fmt.Errorf("%s is a new dependency; add it to importRules and to ADR 0005", imported)
+		return fmt.Errorf("%s is a new dependency; add it to importRules and to dependencies.md", imported)
 	case restriction == nil || isTest:
 		return nil
 	}

@@ -25,7 +25,7 @@ import (
 // toleratesBadDisk reports whether the disk of m may silently lose records now. No other broker may
 // be degraded, that is, still recovering from such a loss, and records must be committed on at
 // least two replicas. A lossy plan, whose other faults may already lose committed records, is
-// excluded. No outage lasts for the 30 s after which an election relies on one disk (ADR 0024).
+// excluded. No outage lasts for the 30 s after which an election relies on one disk (docs/internals/replication.md).
 func (sim *simulation) toleratesBadDisk(m *machine) bool {
 	otherIsDegraded := slices.ContainsFunc(sim.brokers, func(b *machine) bool { return b != m && b.degraded })
 	return m.isBroker && sim.plan.minISR >= 2 && !sim.plan.lossy && !otherIsDegraded

@@ -147,7 +147,7 @@ func (sim *simulation) checkPartition(tp moldau.TopicPartition, before, p *metad
 		b := sim.committed.Broker(id)
 		isUnfenced := b != nil && !b.Fenced
 		// No other replica could take over from a sole one, so it keeps its leadership and its
-		// place in the ISR while it is fenced (ADR 0024).
+		// place in the ISR while it is fenced (docs/internals/replication.md).
 		mayBeInSync := isUnfenced || len(p.Replicas) == 1
 		valid = valid && p.HasReplica(id) && mayBeInSync
 	}

@@ -91,7 +91,7 @@ func (n *node) deleteTopics(head *metadata.Image, request *kmsg.DeleteTopicsRequ
 }
 
 // isRestoreUnfinished reports whether a restored topic may still have interrupted transactions of version 1.
-// After another deletion, their coordinator would take later transactions for them (ADR 0107).
+// After another deletion, their coordinator would take later transactions for them (docs/internals/set-aside.md).
 func (sim *simulation) isRestoreUnfinished(t *metadata.Topic) bool {
 	if !sim.plan.transactionV1 || t == nil || t.Name != dataTopic || t.Restoration == nil {
 		return false

@@ -8,7 +8,7 @@
 //  4. After any error, delete nothing and go to 1.
 //
 // A table therefore reflects exactly the records below its position. Step 4 settles conflicts, stale
-// copies of the sink and commits with an unknown outcome alike. See ADR 0106.
+// copies of the sink and commits with an unknown outcome alike. See docs/internals/connectors.md.
 package sink
 
 import (

@@ -7,7 +7,7 @@
 //
 // Text is a string, null is null, and binary data is in keyBase64 or valueBase64. These three keep
 // every byte. Anything else is a JSON value together with its format, and an [Encoder] turns it into
-// equivalent bytes. A [Decoder] detects the formats unless they are chosen. See ADR 0061.
+// equivalent bytes. A [Decoder] detects the formats unless they are chosen. See docs/internals/services.md.
 package recordjson
 
 import (

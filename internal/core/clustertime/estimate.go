@@ -1,5 +1,5 @@
 // Package clustertime lets the nodes of a cluster agree on the time, so that one wrong clock can
-// neither expire data nor give it a wrong age (ADR 0044).
+// neither expire data nor give it a wrong age (docs/internals/replication.md).
 //
 // Every registration and heartbeat of a broker carries a reading of its clock. The active controller
 // keeps the recent [Readings], adds its own, and responds with their median. The median of three or

@@ -72,7 +72,7 @@ func RegisterBroker(
 		return resp, batch.recs
 	}
 	// Unlike in Kafka, applying a registration raises the leader epoch of each partition that the
-	// broker leads, so that consumers can detect lost records (ADR 0004). It comes last, when the
+	// broker leads, so that consumers can detect lost records (docs/internals/replication.md). It comes last, when the
 	// broker has given up all partitions but those without another replica.
 	resp.BrokerEpoch = int64(rec.Epoch)
 	return resp, append(batch.recs, rec)

@@ -99,7 +99,7 @@ func (b *changeBatch) reconcile() {
 // isSettled reports, without allocating, that reconcile certainly has nothing to change in p.
 func (b *changeBatch) isSettled(p *metadata.Partition) bool {
 	// Unlike in Kafka, a sole replica stays the leader in the metadata, so that a restart needs no
-	// record per partition. Clients see no leader while its broker is fenced (ADR 0024).
+	// record per partition. Clients see no leader while its broker is fenced (docs/internals/replication.md).
 	if len(p.Replicas) == 1 && p.Leader == p.Replicas[0] {
 		return true
 	}

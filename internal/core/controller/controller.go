@@ -6,8 +6,8 @@
 // the caller sends the response only once that Image and the records are committed.
 //
 // Every change to the leader, ISR, eligible leader replicas or assignment of a partition is built
-// by partitionChange, which holds the election rules (ADR 0024). [Lifecycle] is the broker's side of
-// registration and heartbeats.
+// by partitionChange, which holds the election rules (docs/internals/replication.md). [Lifecycle]
+// is the broker's side of registration and heartbeats.
 //
 // The caller authorizes the request, removes the unauthorized parts, and adds their errors to the
 // response. Error codes match those of Apache Kafka 4.4.0 for the same request, but error messages

@@ -24,7 +24,7 @@ type LogReport struct {
 	// Damaged reports that the log is known to be corrupt or to have gaps.
 	Damaged bool
 	// Unverified reports that the log was written under metadata that the cluster has lost. Its epochs
-	// then say nothing about the records that it shares with other logs (ADR 0045).
+	// then say nothing about the records that it shares with other logs (docs/internals/set-aside.md).
 	Unverified bool
 }
 

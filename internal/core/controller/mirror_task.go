@@ -11,7 +11,7 @@ import (
 // offsets there, and keeps its state in the topic __moldau_mirrors. It runs on the leader of that
 // topic's first partition, so that leader elections also choose the task's broker.
 
-// raiseTaskEpoch fences all earlier requests of a mirror's task (ADR 0073). Only the current leader
+// raiseTaskEpoch fences all earlier requests of a mirror's task (docs/internals/mirrors.md). Only the current leader
 // of the state topic may do that, so a task that has been replaced cannot fence its successor. The
 // task names that topic in c.TopicID. The caller has checked that the mirror exists.
 func raiseTaskEpoch(im *metadata.Image, c *wire.MirrorChange) ([]staterecord.Record, *apiError) {

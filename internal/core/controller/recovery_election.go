@@ -13,7 +13,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/staterecord"
 )
 
-// recoveryElection chooses the leader of a partition whose ISR is empty (ADR 0024).
+// recoveryElection chooses the leader of a partition whose ISR is empty (docs/internals/replication.md).
 //
 // The members of the ELR and of the last known ELR were the last to be in sync, so each of them
 // has acknowledged every committed record. But any one of them may have lost records since, without

@@ -22,12 +22,13 @@ const AttachVersionStep = 1 << 40
 // otherwise mistake its own records for the owner's.
 const readOnlyEpochGap = 10_000
 
-// AttachRemoteLogs performs one step of `moldau tier restore` (ADR 0040). It stages the pages in
-// attach: it stores their lists of segments in the metadata, where no topic uses them yet.
-// If attach is the last step, it also creates the topic with its old ID and the staged
-// remote logs, or replaces the remote logs of an existing topic. The topic is read-only, unless the
-// step is a takeover, by which this cluster becomes the owner of the objects (ADR 0050). A step
-// without pages and partitions only discards what was staged.
+// AttachRemoteLogs performs one step of `moldau tier restore`
+// (docs/internals/tiers-and-backups.md). It stages the pages in attach: it stores their lists of
+// segments in the metadata, where no topic uses them yet. If attach is the last step, it also
+// creates the topic with its old ID and the staged remote logs, or replaces the remote logs of an
+// existing topic. The topic is read-only, unless the step is a takeover, by which this cluster
+// becomes the owner of the objects (docs/internals/tiers-and-backups.md). A step without pages and
+// partitions only discards what was staged.
 func AttachRemoteLogs(
 	im *metadata.Image, topic *kmsg.CreateTopicsRequestTopic, attach *staterecord.RemoteAttach, env Env,
 ) (kmsg.CreateTopicsResponseTopic, []staterecord.Record) {

@@ -14,8 +14,8 @@ import (
 
 // CommitRemoteLogs applies a leader's changes to remote logs, which list the partitions' segments
 // in remote storage. It applies each one atomically and in order. It also removes the tombstones of
-// deleted topics whose objects are gone (ADR 0040). The caller has checked the broker epoch of
-// sender. Repeating a committed change succeeds. The error codes of a change are:
+// deleted topics whose objects are gone (docs/internals/tiers-and-backups.md). The caller has
+// checked the broker epoch of sender. Repeating a committed change succeeds. The error codes of a change are:
 //
 //   - UNKNOWN_TOPIC_ID and UNKNOWN_TOPIC_OR_PARTITION
 //   - FENCED_LEADER_EPOCH or NOT_LEADER_OR_FOLLOWER if the sender does not lead in that epoch

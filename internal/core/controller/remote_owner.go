@@ -21,9 +21,10 @@ import (
 //
 // After a gap in its heartbeats or a takeover, a cluster deletes nothing for a grace period.
 
-// ChangeOwner returns the records for what a broker has found in the bucket (ADR 0050). It commits at
-// most one heartbeat for each sequence number, and makes topics read-only that another cluster uses. The
-// dispute with that cluster is pending until a broker reports that it has written it.
+// ChangeOwner returns the records for what a broker has found in the bucket
+// (docs/internals/tiers-and-backups.md). It commits at most one heartbeat for each sequence number,
+// and makes topics read-only that another cluster uses. The dispute with that cluster is pending
+// until a broker reports that it has written it.
 func ChangeOwner(im *metadata.Image, c *staterecord.OwnerChange) []staterecord.Record {
 	if !c.DisputeWritten.IsZero() {
 		return removePendingDispute(im, c.DisputeWritten)

@@ -127,7 +127,7 @@ func TestLargeChangesAreSplit(t *testing.T) {
 }
 
 // A single broker restarts with two records however many partitions it has, and leads them again in
-// a higher epoch (ADR 0004).
+// a higher epoch (docs/internals/replication.md).
 func TestSingleBrokerRestartsWithoutPartitionRecords(t *testing.T) {
 	im, s := brokersWithPartitions(1, 10), NewSessions(sessionTimeout, time.Time{})
 	req := Registration{

@@ -14,7 +14,7 @@ import (
 // SessionTimeoutKey is the broker config whose presence turns off the suspicion of silent brokers.
 const SessionTimeoutKey = "broker.session.timeout.ms"
 
-// ReviewHealth updates the verdict, which lists the suspects (ADR 0043). A suspect is not fenced
+// ReviewHealth updates the verdict, which lists the suspects (docs/internals/replication.md). A suspect is not fenced
 // yet, but is silent, has a disk that hangs, or cannot be reached by its followers. Call
 // ReviewHealth before FenceExpired and Maintain, which act on the result. contact describes the
 // traffic from a node's replica of the metadata quorum.

@@ -16,8 +16,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// RestoreTopic brings back a deleted topic with its ID, configs and replicas (ADR 0107). The error is
-// an *adminop.Error. A request for a topic that has been restored already succeeds without records.
+// RestoreTopic brings back a deleted topic with its ID, configs and replicas
+// (docs/internals/set-aside.md). The error is an *adminop.Error. A request for a topic that has
+// been restored already succeeds without records.
 func RestoreTopic(im *metadata.Image, req wire.RestoreTopicRequest, env Env) ([]staterecord.Record, error) {
 	if t := im.Topic(req.Topic); t != nil && t.ID == req.TopicID && t.Restoration != nil {
 		return nil, nil

@@ -2,7 +2,7 @@
 // (KIP-1191). Package share decides which offsets get one, and node/share/deadletter reads and writes.
 //
 // No dead letter is dropped or shortened. If the topic cannot keep them, [Route] says why, and the
-// offsets wait. ADR 0058 gives the reasons.
+// offsets wait. docs/internals/queues.md gives the reasons.
 package deadletter
 
 import (

@@ -1,4 +1,4 @@
-// Package failover decides the consistent failover of a mirror between two Moldau clusters (ADR 0070).
+// Package failover decides the consistent failover of a mirror between two Moldau clusters (docs/internals/mirrors.md).
 //
 // A snapshot is a state of the source in which each transaction, with its group offsets, has its markers
 // in all of its partitions or in none. The source assembles it from the reports of its brokers (Assemble).

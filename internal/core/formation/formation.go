@@ -14,7 +14,7 @@
 //
 // A voter is identified by its directory ID, which an empty node stores before it reports it. A node
 // whose disk was wiped is thus a new replica with no earlier votes. [NextVoterChange] replaces its
-// old entry. See docs/adr/0023-cluster-formation.md.
+// old entry. See docs/internals/quorum.md.
 package formation
 
 import (

@@ -120,9 +120,9 @@ func (r *Recovery) skip(stride int64, founder ident.DirectoryID) int64 {
 //   - The former voters become voters again when they return, and all brokers are fenced.
 //   - Leader epochs, producer IDs and schema IDs continue beyond those that the lost entries may have used.
 //   - Tiered topics are read-only. The lost entries may have committed objects, which would look like
-//     garbage, and the former voters may still be running (ADR 0050).
+//     garbage, and the former voters may still be running (docs/internals/tiers-and-backups.md).
 //   - A partition with several replicas has no leader. Any of them may have been the last in sync, so
-//     the election compares all their logs (ADR 0024).
+//     the election compares all their logs (docs/internals/replication.md).
 func (r *Recovery) Records(s *Survivor, founder ident.DirectoryID) iter.Seq[staterecord.Record] {
 	epochs := ident.LeaderEpoch(r.skip(leaderEpochStride, founder))
 	next := s.Image.NextProducerID() + ident.ProducerID(r.skip(producerIDStride, founder))
@@ -172,7 +172,7 @@ func (s *Survivor) keepReplica(p *staterecord.Partition) {
 }
 
 // reopenElection makes p wait for the logs of all its replicas. The leader then reports a possible
-// loss, so that the coordinators fence the producers whose records may be missing (ADR 0028).
+// loss, so that the coordinators fence the producers whose records may be missing (docs/internals/coordinators.md).
 func reopenElection(p *staterecord.Partition) {
 	if len(p.Replicas) == 1 {
 		return // it leads without an election

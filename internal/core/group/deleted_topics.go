@@ -20,7 +20,7 @@ import (
 // It is removed with a tombstone once its topic can no longer be restored.
 //
 // The key of a record has only the topic's name. So a commit in a new topic of that name carries the
-// offsets that it replaces in its value, and a restore needs to write nothing (ADR 0107).
+// offsets that it replaces in its value, and a restore needs to write nothing (docs/internals/set-aside.md).
 //
 // Records before version 4 have no topic ID. Their offsets are taken to belong to the topic that
 // has the name when they are replayed or loaded.

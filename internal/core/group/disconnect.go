@@ -10,7 +10,7 @@ import (
 )
 
 // The operating system closes the connections of a process that has died, long before its session
-// times out. A member of a classic group can ask to be removed sooner in that case (ADR 0052).
+// times out. A member of a classic group can ask to be removed sooner in that case (docs/internals/streams.md).
 // Nothing of this is persisted: the member asks again with each heartbeat.
 
 // Watch is a member's request to be removed Timeout after a connection has closed.

@@ -1,5 +1,5 @@
 // Package health decides which brokers are sick: registered and unfenced, but unable to do their
-// work (ADR 0043).
+// work (docs/internals/replication.md).
 //
 // Each broker runs a [Monitor], which turns the broker's observations of its disks and of its
 // leaders into a [Report] for its heartbeats. The active controller runs a [Detector], which

@@ -9,9 +9,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/staterecord"
 )
 
-// The ownership of remote objects (ADR 0050) is stored as JSON in configs of a private resource type.
-// The heartbeat belongs to the resource without a name, the grace period to graceName,
-// and the pending disputes to disputesName. The other resources are
+// The ownership of remote objects (docs/internals/tiers-and-backups.md) is stored as JSON in
+// configs of a private resource type. The heartbeat belongs to the resource without a name, the
+// grace period to graceName, and the pending disputes to disputesName. The other resources are
 // named by topic ID, because they outlive a deleted topic.
 //
 // A cluster shows that it uses a bucket by writing numbered heartbeats to it. Another cluster can

@@ -16,8 +16,9 @@ type RemoteSegment = staterecord.RemoteSegment
 // RemoteLogChange is a change that a partition's leader makes to the remote log.
 type RemoteLogChange = staterecord.RemoteLogChange
 
-// RemoteLog is the prefix of a partition's log that is in remote storage (ADR 0040). Its segments
-// are in offset order and do not overlap. A RemoteLog is immutable, and nil is an empty one.
+// RemoteLog is the prefix of a partition's log that is in remote storage
+// (docs/internals/tiers-and-backups.md). Its segments are in offset order and do not overlap. A
+// RemoteLog is immutable, and nil is an empty one.
 //
 // The segments are stored in chunks that successive versions share, so a change copies at most one
 // chunk and the list of chunks.

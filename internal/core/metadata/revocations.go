@@ -12,7 +12,7 @@ import (
 )
 
 // The Image keeps the latest SCRAM credentials that were replaced or deleted, so that a node whose
-// static config still has such a password can refuse it (ADR 0048). Each is a config entry of
+// static config still has such a password can refuse it (docs/internals/security.md). Each is a config entry of
 // RevokedResource, a resource type that Kafka lacks. Its name is a sequence number of fixed width
 // and the user, and its value is the record in base64.
 const (

@@ -1,4 +1,5 @@
-// Package mirror decides how the leader of a mirrored partition copies it from another cluster (ADR 0069).
+// Package mirror decides how the leader of a mirrored partition copies it from another cluster
+// (docs/internals/mirrors.md).
 //
 // A [Copier] keeps the source's offsets, timestamps and record bytes. It changes the leader epoch and the
 // producer ID of each batch, and never decompresses one. It fills the source's offset gaps with empty

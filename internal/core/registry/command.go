@@ -1,5 +1,5 @@
 // Package registry decides the changes of the schema registry, as pure functions from a metadata Image
-// and a [Command] to a [Result] and metadata records. See ADR 0059.
+// and a [Command] to a [Result] and metadata records. See docs/internals/services.md.
 //
 // The active controller runs [Decide], so commands are serial and a schema gets one ID. It never parses
 // a schema, which could delay the cluster. The broker that received the request has parsed and checked

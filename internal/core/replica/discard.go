@@ -24,7 +24,7 @@ const (
 	PossiblyCommitted Cause = "possibly-committed"
 	// Unconfirmed means that the leader lacks records, and was elected from outside the ISR with a
 	// log that the controller believed to be complete, normally after comparing it with that of a
-	// second replica (ADR 0024). Unless a disk was bad, the records were never committed.
+	// second replica (docs/internals/replication.md). Unless a disk was bad, the records were never committed.
 	Unconfirmed Cause = "unconfirmed"
 	// LostHistory means that the records depend on metadata that the cluster has lost.
 	LostHistory Cause = "lost-history"

@@ -8,7 +8,7 @@ import (
 // A mirrored partition is a copy of a partition in another cluster. Its snapshot holds offsets at
 // which all mirrored partitions are consistent with each other: End is the high watermark, and
 // Stable the last stable offset. A consistent failover truncates the log to End before the topic is
-// promoted, that is, made writable (ADR 0070). FailoverEpoch is 0 until that failover, and then the
+// promoted, that is, made writable (docs/internals/mirrors.md). FailoverEpoch is 0 until that failover, and then the
 // first leader epoch after it.
 
 // FailoverEnd returns the offset to which a leader must truncate log before it serves, and false if there

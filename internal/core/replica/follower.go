@@ -33,7 +33,7 @@ type Log interface {
 // records before them, and then missed them, would keep deleted keys and unfinished transactions.
 // Such a follower always meets a gap in the leader's offsets below CompactionRemovals.End, so it discards its
 // log at such a gap and copies the leader's from the start. During that copy gaps are harmless, as
-// long as the leader removes no further tombstone or marker (ADR 0027).
+// long as the leader removes no further tombstone or marker (docs/internals/replication.md).
 type Follower struct {
 	Local // the caller keeps it current
 
@@ -364,7 +364,7 @@ type BatchRun struct {
 
 // CheckBatches verifies the complete batches in records. Their CRCs must match, their offsets must
 // ascend, and their leader epochs must ascend from minEpoch to at most maxEpoch. The records inside
-// a batch are not decoded: a follower must accept each batch the leader accepted (ADR 0003,
+// a batch are not decoded: a follower must accept each batch the leader accepted (docs/internals/storage.md,
 // KAFKA-6003). The error wraps ErrCorruptBatch.
 func CheckBatches(records []byte, minEpoch, maxEpoch ident.LeaderEpoch) (BatchRun, error) {
 	var run BatchRun

@@ -44,7 +44,7 @@ type Cluster interface {
 	ReplicaOnline(*metadata.Partition, ident.BrokerID) bool
 }
 
-// PlanRepair returns the next step for the replica of p on broker self (ADR 0027).
+// PlanRepair returns the next step for the replica of p on broker self (docs/internals/replication.md).
 //
 // The steps run in the order of their declaration, each once the metadata shows the previous one.
 // So a replica is never electable, and never counted by a leader, while it loses its records. A

@@ -1,6 +1,6 @@
 // Package share holds the delivery state of one share partition, and makes all decisions about it:
 // which records a member acquires, what an acknowledgement does, when a record becomes a dead
-// letter, and what is stored (KIP-932, KIP-1191, ADR 0057). It does no I/O. The partition's leader
+// letter, and what is stored (KIP-932, KIP-1191, docs/internals/queues.md). It does no I/O. The partition's leader
 // and the simulator drive a Partition in the same way:
 //
 //  1. Read the state from the share coordinator, which fences earlier leaders, and call Load.

@@ -1,6 +1,6 @@
 // Package sharestate is the state machine of a share coordinator (KIP-932). It stores the delivery
 // state of the share partitions that hash to one partition of __share_group_state, and decides only
-// which requests may change it. What the state means is up to core/share. See ADR 0056.
+// which requests may change it. What the state means is up to core/share. See docs/internals/queues.md.
 //
 // # Fencing
 //

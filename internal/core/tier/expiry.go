@@ -11,7 +11,7 @@ import (
 )
 
 // The objects that retention drops stay in the bucket for a period, so that a recent backup remains
-// complete (ADR 0107). The remote log stores when they were dropped, because a wait that each new
+// complete (docs/internals/set-aside.md). The remote log stores when they were dropped, because a wait that each new
 // leader began again might never end.
 
 // expiriesPerPeriod limits the entries of a remote log. Objects stay for at most one such part longer.

@@ -15,8 +15,8 @@ import (
 // A copy of a stopped cluster looks like a restart, and an owner that cannot write looks like a stopped
 // one. So a cluster that begins to use objects after a gap in the heartbeats may have displaced their
 // rightful owner. It uploads, which destroys nothing, but deletes no segment for a grace period
-// (ADR 0050). The displaced cluster writes a dispute when it returns, which stops the clock of that
-// period, and can take all its records back.
+// (docs/internals/tiers-and-backups.md). The displaced cluster writes a dispute when it returns,
+// which stops the clock of that period, and can take all its records back.
 
 // DefersDeletions reports whether the broker must keep all segment objects and deleted topics,
 // because another cluster may need them. False alone allows no deletion: the broker must also hold

@@ -7,7 +7,7 @@ import (
 )
 
 // Clouds bill each request, so a cluster whose metadata has not changed for idleAfter writes idle
-// heartbeats, which announce a longer interval (ADR 0050). Ownership stays as safe:
+// heartbeats, which announce a longer interval (docs/internals/tiers-and-backups.md). Ownership stays as safe:
 //
 //   - Copies and takeovers derive their waits from the announced interval, as earlier releases do.
 //   - An idle heartbeat permits no change to objects. The broker first writes an ordinary one and lists

@@ -13,9 +13,9 @@ import (
 )
 
 // Keeper decides for one run of a broker whether it may change the objects of a topic, and what it must
-// do to keep them (ADR 0050). Clusters that share a bucket write marker objects to it: a claim for
-// each topic that they own, and periodic heartbeats with rising sequence numbers. A rival is a
-// heartbeat that a copy of this cluster has written, and a listing holds the markers as a broker
+// do to keep them (docs/internals/tiers-and-backups.md). Clusters that share a bucket write marker
+// objects to it: a claim for each topic that they own, and periodic heartbeats with rising sequence
+// numbers. A rival is a heartbeat that a copy of this cluster has written, and a listing holds the markers as a broker
 // has read them. Markers carry the cluster's random owner ID. The Keeper relies on four rules:
 //
 //  1. A heartbeat is committed before it is written. One that the metadata lacks therefore comes from a

@@ -8,7 +8,7 @@ import (
 )
 
 // The limits of the time between heartbeats. A cluster writes these objects to the bucket to show
-// that it is running, and each announces the interval until the next (ADR 0050).
+// that it is running, and each announces the interval until the next (docs/internals/tiers-and-backups.md).
 const (
 	heartbeatIntervalMin = 250 * time.Millisecond
 	heartbeatIntervalMax = 10 * time.Second

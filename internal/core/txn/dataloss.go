@@ -40,7 +40,7 @@ type Recovered struct {
 }
 
 // Recover fences the producers that may have lost acknowledged writes. If the state log is not
-// intact, it must be the first command after the load. The reply is errcode.None. See ADR 0019.
+// intact, it must be the first command after the load. The reply is errcode.None. See docs/internals/coordinators.md.
 //
 // A fenced producer's open transaction is aborted, and the producer continues under a new producer
 // id. Without that, an incomplete transaction could be committed:

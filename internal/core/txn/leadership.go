@@ -20,7 +20,7 @@ func leadershipProof() Record { return Record{} }
 //  4. Under transaction.version 1, the request looks like a retry for A and succeeds, but B times
 //     out and is aborted. Under version 2, the producer gets the fatal INVALID_TXN_STATE.
 //
-// Only retries and rejected requests pay for the additional write (ADR 0042).
+// Only retries and rejected requests pay for the additional write (docs/internals/coordinators.md).
 func (t *txnOp) proveLeadership() {
 	if len(t.out.Records) == 0 && len(t.out.Replies) > 0 && isFinal(t.out.Replies[0].Response) {
 		t.out.Records = []Record{leadershipProof()}

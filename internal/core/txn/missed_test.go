@@ -236,8 +236,8 @@ func (s deletionScenario) mustBeKnown() bool {
 	return !s.reloads && !(s.aborts && s.recreates)
 }
 
-// passesByWrongClock reports the exception of ADR 0107: the producer's last transaction has committed,
-// and seems to have begun before the deletion.
+// passesByWrongClock reports the exception of docs/internals/set-aside.md: the producer's last
+// transaction has committed, and seems to have begun before the deletion.
 func (m *deletionModel) passesByWrongClock() bool {
 	return m.version < transactionV2 && m.skew > 0 && m.last.isCommitted && m.last.startMs <= m.deletedMs
 }

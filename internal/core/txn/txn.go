@@ -45,7 +45,7 @@
 //
 // A machine crash can remove acknowledged records from the state log or from data partitions.
 // [Transactions.Recover] then fences the affected producers, so that an incomplete transaction is
-// never committed (ADR 0019).
+// never committed (docs/internals/coordinators.md).
 package txn
 
 import (

@@ -13,7 +13,7 @@ package api
 // offsets.retention.minutes is set, an offset does not expire while its log has it.
 // A partition that a request names twice for a group is returned once, and so is a group for which
 // it asks twice for all offsets. With require_stable, a coordinator with several replicas first
-// confirms that it is still the leader, by writing a tombstone for the empty group ID (ADR 0042).
+// confirms that it is still the leader, by writing a tombstone for the empty group ID (docs/internals/coordinators.md).
 
 import (
 	"time"

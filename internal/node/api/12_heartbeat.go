@@ -8,7 +8,7 @@ package api
 // Version notes: v3 adds static members (KIP-345).
 // Differs from Apache: The response does not wait for offset commits that are being replicated. With
 // tagged field 10080, the member's session ends that many milliseconds after this connection closes,
-// unless the member renews it (ADR 0052).
+// unless the member renews it (docs/internals/streams.md).
 
 import (
 	"net"

@@ -13,7 +13,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// Health is the broker's view of its own health (ADR 0043).
+// Health is the broker's view of its own health (docs/internals/replication.md).
 type Health interface {
 	// Status has the broker's own Report, and the controller's Verdict on all unfenced brokers.
 	Status() *health.Status

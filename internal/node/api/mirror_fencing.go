@@ -11,7 +11,7 @@ import (
 
 // The task of a mirror copies group offsets and configs from another cluster, as a client of this
 // one, and produces its progress to a topic. Its client ID has an epoch, and a write with an
-// outdated one is not executed (ADR 0073). The task may have been paused and replaced, or the
+// outdated one is not executed (docs/internals/mirrors.md). The task may have been paused and replaced, or the
 // request may have been delayed until the operator has ended the mirroring and moved the clients to
 // this cluster.
 

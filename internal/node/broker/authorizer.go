@@ -28,7 +28,7 @@ import (
 //
 // A starting node may have missed the creation of an ACL that denies, or the deletion of one that
 // allows. It therefore authorizes only super users until it has caught up with the active
-// controller. The nodes are super users, so they can form the quorum meanwhile (ADR 0036).
+// controller. The nodes are super users, so they can form the quorum meanwhile (docs/internals/security.md).
 type aclAuthorizer struct {
 	policy   access.Policy
 	metadata *cluster.Metadata

@@ -275,7 +275,7 @@ func (c *faultClients) transact(rng *rand.Rand) {
 }
 
 // commitOffsets commits increasing offsets without retries and reads them back as a consumer does.
-// Without RequireStable, a deposed coordinator may return an older offset (ADR 0042).
+// Without RequireStable, a deposed coordinator may return an older offset (docs/internals/coordinators.md).
 func (c *faultClients) commitOffsets(rng *rand.Rand) {
 	admin := kadm.NewClient(c.newClient(kgo.RequestRetries(0)))
 	defer admin.Close()

@@ -30,7 +30,7 @@
 // A shard belongs to one leader epoch of its partition. The partition rejects the shard's appends
 // in any other epoch, and the shard learns of commits only from the waiters of those appends. It
 // never reads the high watermark, which on a follower may have passed other records at the same
-// offsets. When the epoch ends, the waiting commands fail with [ErrNotCoordinator] (ADR 0028).
+// offsets. When the epoch ends, the waiting commands fail with [ErrNotCoordinator] (docs/internals/coordinators.md).
 //
 // # Failures
 //

@@ -12,7 +12,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// taskEpoch fences the writes of a task (ADR 0073). The brokers reject those of any earlier epoch.
+// taskEpoch fences the writes of a task (docs/internals/mirrors.md). The brokers reject those of any earlier epoch.
 type taskEpoch struct {
 	number int64
 	// hasLostRequest is set once a request has had no response. It may still arrive, after a newer one.

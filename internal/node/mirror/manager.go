@@ -6,7 +6,7 @@
 //
 // The leader of mirrortask.StateTopic runs all tasks. A task is a Kafka client of both clusters. It does one
 // thing at a time, and each step can be repeated, so that another broker can take over at any point.
-// Its writes carry an epoch, so that none takes effect after that (ADR 0073).
+// Its writes carry an epoch, so that none takes effect after that (docs/internals/mirrors.md).
 package mirror
 
 import (

@@ -1,5 +1,5 @@
 // Package registry serves the REST API of Confluent Schema Registry, version 8, from the cluster
-// metadata. See ADR 0059.
+// metadata. See docs/internals/services.md.
 //
 // Every node has all schemas in its metadata image. An ID never changes its meaning, so a request for a
 // known ID is answered at once. Any other request first waits until this node has everything that the

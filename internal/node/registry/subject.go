@@ -93,7 +93,7 @@ func (c *call) openSubject(op access.Operation) (string, error) {
 }
 
 // topicOf returns the name of the topic whose ACLs apply to a subject. A context stays part of it,
-// as in ":.staging:orders", which an ACL can name although no topic can (ADR 0059). Subjects have
+// as in ":.staging:orders", which an ACL can name although no topic can (docs/internals/services.md). Subjects have
 // no resource type of their own, because Kafka's ACL requests cannot carry one, and Kafka's tools
 // could then no longer list the ACLs.
 func topicOf(subject string) string {

@@ -12,9 +12,9 @@ import (
 	"github.com/moldau/moldau/internal/store/remote"
 )
 
-// errDeferred is the error of a deletion in a grace period (ADR 0050). That period follows a gap in
-// the heartbeats that the cluster writes to the store. The cluster may then be a copy whose
-// original still needs the objects. Tasks avoid the error by calling defersDeletions first.
+// errDeferred is the error of a deletion in a grace period (docs/internals/tiers-and-backups.md).
+// That period follows a gap in the heartbeats that the cluster writes to the store. The cluster may
+// then be a copy whose original still needs the objects. Tasks avoid the error by calling defersDeletions first.
 var errDeferred = errors.New("deletions wait for the end of the grace period")
 
 // defersDeletions reports whether the guard, through which all changes to the store pass, would now

@@ -19,7 +19,7 @@ import (
 var errReadOnly = errors.New("this cluster does not own the objects of the topic")
 
 // guard wraps the object store for the background tasks of tiered storage, such as uploads and
-// cleanups. It lets them change only the objects that the cluster owns (ADR 0050).
+// cleanups. It lets them change only the objects that the cluster owns (docs/internals/tiers-and-backups.md).
 //
 // Each cluster keeps marker objects in the store: a claim for each of its topics, and periodic
 // heartbeats that show that it is running. A listing of them tells who owns a topic.

@@ -14,12 +14,12 @@ import (
 	"github.com/moldau/moldau/internal/store/remote"
 )
 
-// A cluster shows with marker objects in the store which objects are its own (ADR 0050). A claim
-// names the owner of a topic, and periodic heartbeats show that the owner is running. A dispute
-// objects to another cluster's takeover. tier.Keeper decides from a listing of these markers what
-// to write, and this file carries that out. The guard, a wrapper of the store, holds the keeper and
-// refuses changes to other clusters' objects. The queue m.heartbeats runs a single task, whose key
-// is the empty struct.
+// A cluster shows with marker objects in the store which objects are its own
+// (docs/internals/tiers-and-backups.md). A claim names the owner of a topic, and periodic
+// heartbeats show that the owner is running. A dispute objects to another cluster's takeover.
+// tier.Keeper decides from a listing of these markers what to write, and this file carries that
+// out. The guard, a wrapper of the store, holds the keeper and refuses changes to other clusters'
+// objects. The queue m.heartbeats runs a single task, whose key is the empty struct.
 
 const (
 	// reportPause is the time that the metadata gets to catch up with a listing.

@@ -13,7 +13,7 @@ import (
 
 // segmentReader reads a segment for an upload without disturbing clients. It yields the CPU while the
 // broker serves requests. A segment that has left the page cache is read with direct I/O, so that a
-// backlog does not evict the data that consumers are reading (ADR 0014).
+// backlog does not evict the data that consumers are reading (docs/internals/storage.md).
 type segmentReader struct {
 	ctx     context.Context
 	region  commitlog.Region

@@ -10,7 +10,7 @@ const taskClientPrefix = "moldau-task-"
 // TaskID identifies the task of a mirror in one of its epochs. A mirror copies topics from another
 // cluster, and its task writes their configs and their groups' offsets as a client. The task raises
 // the epoch when it starts, before it changes the state of topics, and after a request without a
-// response. Brokers refuse earlier epochs, so a delayed write cannot take effect later (ADR 0073).
+// response. Brokers refuse earlier epochs, so a delayed write cannot take effect later (docs/internals/mirrors.md).
 //
 // The task sends the TaskID as its client ID, because not all of its requests have tagged fields.
 type TaskID struct {

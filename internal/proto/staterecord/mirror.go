@@ -18,7 +18,7 @@ type Mirror struct {
 	// Topics and Groups are regular expressions for whole names in the source.
 	Topics, Groups []string
 	Remove         bool
-	// TaskEpoch fences the mirror's task: the cluster rejects its writes of earlier epochs (ADR 0073).
+	// TaskEpoch fences the mirror's task: the cluster rejects its writes of earlier epochs (docs/internals/mirrors.md).
 	TaskEpoch int64
 }
 

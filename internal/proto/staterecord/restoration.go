@@ -9,8 +9,8 @@ import (
 
 const restorationTag = moldauTag + 1
 
-// Restoration describes the last time that a deleted topic was restored (ADR 0107). Times are in Unix
-// milliseconds.
+// Restoration describes the last time that a deleted topic was restored
+// (docs/internals/set-aside.md). Times are in Unix milliseconds.
 type Restoration struct {
 	Partitions            int32             // at that time
 	Epoch                 ident.LeaderEpoch // above that of every earlier record in these partitions

@@ -11,7 +11,7 @@ import (
 // internal topic. Besides changelogs and repartition topics, there are the subscription topics of
 // foreign-key joins. Pending topics exist only in Moldau. If a join's stream passes through a
 // repartition topic back to the table's task, the join must not see the table's later updates, so
-// it reads a delayed view of the table (ADR 0055). The task sends itself a marker through the
+// it reads a delayed view of the table (docs/internals/tables.md). The task sends itself a marker through the
 // pending topic for each update, and the view shows the update at the latest when the marker
 // returns.
 var internalSuffix = regexp.MustCompile(`^-.+-(changelog|repartition|pending-topic|` +

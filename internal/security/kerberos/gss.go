@@ -1,6 +1,6 @@
 // Package kerberos implements both sides of the SASL mechanism GSSAPI (RFC 4752) with Kerberos 5
 // (RFC 4121), without a security layer. gokrb5 provides the messages, the ciphers and the client of the
-// KDC. The checks of a ticket are made here (ADR 0068).
+// KDC. The checks of a ticket are made here (docs/internals/security.md).
 //
 // An exchange has these steps:
 //

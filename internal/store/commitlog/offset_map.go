@@ -11,7 +11,7 @@ import (
 
 // offsetMap maps each key in a range of the log to its latest offset (L-61). It stores a keyed
 // 128-bit hash instead of the key, so every entry takes 24 bytes. Accidental collisions are too
-// unlikely to matter, and the secret prevents deliberate ones (docs/adr/0013-compaction.md).
+// unlikely to matter, and the secret prevents deliberate ones (docs/internals/storage.md).
 //
 // The table uses linear probing and is kept sorted by hash: an entry's home slot is proportional to
 // its hash. A lookup of a missing key stops at the first larger hash, so it stays fast at a load

@@ -54,7 +54,7 @@ func (r Region) Slice(from, to int, next moldau.Offset) Region {
 // called from any goroutine.
 //
 // The log knows those that it has written since it was opened. Older data is scanned only where
-// compaction or a repair leaves them, because a scan loads it into the page cache (ADR 0014). For any
+// compaction or a repair leaves them, because a scan loads it into the page cache (docs/internals/storage.md). For any
 // other region, false means only that it begins with records.
 func (l *Log) MayLackRecords(r Region) bool {
 	switch {

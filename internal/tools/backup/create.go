@@ -12,8 +12,8 @@
 // A backup that loses a broker starts again with a new snapshot, and keeps the segments that
 // it has copied if the leaders still have the same files.
 //
-// A restore creates one node at a time; see Layout. See docs/adr/0008-online-backup.md and
-// docs/adr/0039-cluster-backup.md for the rationale.
+// A restore creates one node at a time; see Layout. The reasons for this design are in
+// docs/internals/tiers-and-backups.md.
 package backup
 
 import (

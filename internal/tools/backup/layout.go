@@ -165,7 +165,7 @@ func listsThrottledReplicas(c *staterecord.Config) bool {
 // resetPartition gives r the state that it would have after all its replicas had lost power. A
 // broker that is elected from LastKnownELR, or that starts as the only replica, cannot assume that
 // its log is complete. It reports a possible loss to the transaction coordinators, which fence the
-// producers that have continued after the backup (ADR 0028).
+// producers that have continued after the backup (docs/internals/coordinators.md).
 func resetPartition(r *staterecord.Partition, replicas []ident.BrokerID) {
 	*r = staterecord.Partition{
 		TopicID:        r.TopicID,

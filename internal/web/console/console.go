@@ -8,7 +8,7 @@
 // The browser loads the files in assets, which need no build step, and calls the JSON API in
 // routes.go. The API is private to those files. Charts and graph layouts are computed here, by Go
 // libraries. Nothing runs or connects until the first request creates a session. The session then
-// samples offsets and sizes for its charts until it expires. See ADR 0038.
+// samples offsets and sizes for its charts until it expires. See docs/internals/services.md.
 package console
 
 import (

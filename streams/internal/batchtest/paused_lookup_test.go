@@ -141,7 +141,7 @@ func TestTableWaitsForTheStoppedWriterOfALookup(t *testing.T) {
 }
 
 // A delayed stream follows the table while it is idle. That releases its records before their rows
-// expire, but makes its next record late. See docs/adr/0062.
+// expire, but makes its next record late. See docs/internals/tables.md.
 func TestPausedDelayedStreamFollowsAnExpiringTable(t *testing.T) {
 	t.Parallel()
 	r := newTextRun(t, 1)

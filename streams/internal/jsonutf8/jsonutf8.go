@@ -1,6 +1,6 @@
 // Package jsonutf8 keeps invalid UTF-8 in JSON. encoding/json replaces it with U+FFFD, so distinct keys
 // would become equal and stored values would change at a restart. This package escapes the strings of
-// such a value, and encodes any other value as usual. See docs/adr/0100.
+// such a value, and encodes any other value as usual. See docs/internals/streams.md.
 package jsonutf8
 
 import (

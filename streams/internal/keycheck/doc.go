@@ -2,5 +2,5 @@
 // look for them.
 //
 // Package plan decides where to check. Repartition topics, queries and the checks all use a [Locator], so
-// that they agree. See docs/adr/0054.
+// that they agree. See docs/internals/streams.md.
 package keycheck

@@ -14,7 +14,7 @@ import (
 
 // A join or a query that looks for a key in the wrong partition finds nothing, and nothing fails. So
 // a task checks that the keys on which such results depend are where the declared partitioner places
-// them. Build gives a plan.KeyCheck to each node that emits such keys. See docs/adr/0054.
+// them. Build gives a plan.KeyCheck to each node that emits such keys. See docs/internals/streams.md.
 
 const (
 	// checkedStoredKeys is the number of a store's keys that a task checks when it opens. An earlier

@@ -20,7 +20,7 @@ import (
 //     lookup of its key, makes the key's pending updates up to its timestamp visible.
 //
 // A view without pending updates equals its table, so an existing application can start with an empty
-// store. Build decides which joins get a view; see docs/adr/0055.
+// store. Build decides which joins get a view; see docs/internals/tables.md.
 type delayedView struct {
 	table  *Table
 	reader *plan.Node

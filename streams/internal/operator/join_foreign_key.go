@@ -37,7 +37,7 @@ func LeftJoinForeignKey(
 // The result converges. The last change of a left row's foreign key always gets a response, and so
 // does each later change of that row if it has a match. Step 3 accepts only responses for that
 // foreign key. They all come from one task, in the order of the right row's changes. See
-// docs/adr/0032 for how this differs from Kafka Streams.
+// docs/internals/tables.md for how this differs from Kafka Streams.
 type foreignKeyJoin struct {
 	left          *Table
 	right         *Table

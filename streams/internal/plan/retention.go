@@ -10,7 +10,7 @@ import (
 // the store can be any distance behind that clock, because their records were delayed or have yet
 // to return through a repartition topic. The clock cannot wait for them, because they may be
 // waiting for the clock. So only the deletion waits, which emits nothing. This file finds those
-// readers. See docs/adr/0062.
+// readers. See docs/internals/tables.md.
 
 // describeReaders records in op for which readers n keeps its windows or its history.
 func (g *flowGraph) describeReaders(op *taskrunner.OperatorTime, n *Node) {

@@ -18,7 +18,7 @@ import (
 // State is right only for the input offsets that it was committed with. The metadata of those
 // offsets therefore has a checkpoint: named entries that say where each changelog ended, and which
 // offset and topic were committed. The next owner of the task uses it to notice a changelog that
-// has lost records, or an offset that a tool has moved. See docs/adr/0052.
+// has lost records, or an offset that a tool has moved. See docs/internals/streams.md.
 //
 // This concerns each task that feeds state: it has a changelog, or writes to a repartition topic
 // whose reader feeds state.

@@ -12,7 +12,7 @@ import (
 )
 
 // Brokers limit the size of offset metadata, in which a task commits named values (entries). A task
-// decides which of them it commits when it opens, in this order (docs/adr/0083):
+// decides which of them it commits when it opens, in this order (docs/internals/streams.md):
 //  1. Results depend on the required entries. An instance refuses to start if they do not fit.
 //  2. The checks notice a changed topology, lost state or wrong lookups. A task logs a warning if it
 //     omits any.

@@ -61,7 +61,7 @@ func (h HiddenPlan) unwrap() *Plan { return h.plan }
 func PlanOf(topology interface{ unwrap() *Plan }) *Plan { return topology.unwrap() }
 
 // NeedsTransactions reports whether a commit that succeeds in part could lose data. An operator with a
-// store relies on it to match the input offsets and what it has emitted; see docs/adr/0096. That also holds
+// store relies on it to match the input offsets and what it has emitted; see docs/internals/streams.md. That also holds
 // for a store without a changelog, but not for a global store, which tasks only read.
 func (p *Plan) NeedsTransactions() bool {
 	return slices.ContainsFunc(p.Subs, func(s Subtopology) bool { return len(s.Stores) > 0 })

@@ -11,7 +11,7 @@ import (
 )
 
 // With Builder.SortInputs, the rest of the runtime sees input that is in order, and whose producers
-// do not lag. See docs/adr/0094.
+// do not lag. See docs/internals/event-time.md.
 //  1. A reader moves the records of each input partition into a store. It advances the committed
 //     offset and the time of the partition, and never waits for the merge.
 //  2. The release time is the watermark of the source's group minus the grace period. Each task

@@ -10,7 +10,7 @@ import (
 )
 
 // With a timestamp extractor, a tombstone inherits the time of its predecessor. While it waits in a
-// sortBuffer, two kinds of later records move it to an earlier time. See docs/adr/0094.
+// sortBuffer, two kinds of later records move it to an earlier time. See docs/internals/event-time.md.
 //   - The next record with a time of its own shows that the predecessor was an outlier. So may the
 //     record that ends a jump beyond Config.MaxTimestampLead.
 //   - A record of its key, which the tombstone must not delete, has an earlier time.

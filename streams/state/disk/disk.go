@@ -65,7 +65,7 @@ func open(fs vfs.FS, dir string, o Options) (*pebbleEngine, error) {
 	}
 	e := &pebbleEngine{dir: dir, files: &walFS{FS: fs}, scheduler: newCompactionScheduler()}
 	e.deletions = newRangeDeletions()
-	// See docs/adr/0015-pebble.md for the measurements behind these options.
+	// See docs/internals/streams.md for the measurements behind these options.
 	options := &pebble.Options{
 		FS:        e.files,
 		CacheSize: o.CacheBytes,

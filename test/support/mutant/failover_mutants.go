@@ -3,7 +3,7 @@ package main
 var simulatedFailovers = []string{"TestConsistentFailovers"}
 
 // failoverMutants break the consistent failover to a mirror, a standby cluster that copies topics
-// from a source cluster (ADR 0070). The source periodically takes a snapshot: end offsets and group
+// from a source cluster (docs/internals/mirrors.md). The source periodically takes a snapshot: end offsets and group
 // offsets that split no transaction. The mirror commits a snapshot to its metadata once it has
 // copied that far, and keeps read_committed consumers and compaction below it. A failover truncates
 // the copies to the committed snapshot.

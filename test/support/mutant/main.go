@@ -1,6 +1,6 @@
 // Command mutant runs the mutation tests. It applies each deliberate bug in mutants.go through a
 // build overlay, which leaves the source tree unchanged, and runs the tests that must catch it. It
-// fails if any mutant survives. See docs/adr/0012-mutation-tests.md.
+// fails if any mutant survives. See docs/internals/verification.md.
 //
 //	go run ./support/mutant                all mutants; the same as make mutate
 //	go run ./support/mutant crc-unchecked  one mutant

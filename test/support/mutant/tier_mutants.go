@@ -1,9 +1,9 @@
 package main
 
 // tierMutants are bugs in the uploads and deletions of tiered storage. Only one cluster, the owner,
-// may change a topic's objects, until another one takes the topic over (ADR 0050). A manifest is an
-// object that lists a partition's remote segments. A sweep lists a partition's objects and deletes
-// those that are not in its remote log.
+// may change a topic's objects, until another one takes the topic over
+// (docs/internals/tiers-and-backups.md). A manifest is an object that lists a partition's remote
+// segments. A sweep lists a partition's objects and deletes those that are not in its remote log.
 var tierMutants = []mutant{
 	{
 		name:    "tier-verifies-newest-object",

@@ -1,7 +1,7 @@
 // Package jsonvalidate checks documents against a JSON Schema of drafts 4 to 2020-12, in bounded time.
 //
 // A broker validates the documents of its users with their own schemas. A schema can need exponential
-// time, and the libraries cannot be interrupted (ADR 0061). The keyword format is an annotation.
+// time, and the libraries cannot be interrupted (docs/internals/services.md). The keyword format is an annotation.
 package jsonvalidate
 
 import (

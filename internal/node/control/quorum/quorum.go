@@ -10,7 +10,7 @@
 // The leader pushes entries to the voters. Every other replica is an observer: it finds the leader
 // through seed addresses and fetches committed entries with a long poll. An observer is a Raft
 // follower that the leader does not track, and a fetch response is an ordinary Raft message, so an
-// observer becomes a voter without copying anything again (ADR 0022).
+// observer becomes a voter without copying anything again (docs/internals/quorum.md).
 //
 // The package runs the election timers itself. Followers forget a leader whose process has exited
 // or that has been silent for the election timeout, and campaign one after another.

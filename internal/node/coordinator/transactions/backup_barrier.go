@@ -7,7 +7,7 @@ import (
 
 // PauseMarkers stops this broker's coordinators from sending transaction markers, and waits until
 // the markers in flight are written and their transactions have their completion records. No
-// transaction of these coordinators can then end until ResumeMarkers is called (ADR 0021).
+// transaction of these coordinators can then end until ResumeMarkers is called (docs/internals/tiers-and-backups.md).
 //
 // It returns false, and pauses nothing, if timeout fires first.
 func (w *MarkerWriter) PauseMarkers(timeout <-chan time.Time) bool { return w.barrier.acquire(timeout) }

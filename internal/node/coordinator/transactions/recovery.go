@@ -20,7 +20,7 @@ import (
 )
 
 // CrashRecovery fences transactional producers when this broker leads a partition that may have
-// lost acknowledged records (ADR 0019, ADR 0028):
+// lost acknowledged records (docs/internals/coordinators.md):
 //
 //  1. A metadata change names the suspect replicas: a partition's only replica at startup, and a
 //     leader that was elected without evidence that its log is complete. Until their logs are open

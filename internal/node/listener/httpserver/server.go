@@ -2,7 +2,7 @@
 // its own timeouts and its own ways to log in.
 //
 // All connections are subject to the limits of package prelogin, which bound the number, the memory and
-// the time of connections that have not logged in (ADR 0049). A request passes these steps:
+// the time of connections that have not logged in (docs/internals/security.md). A request passes these steps:
 //
 //  1. The first mounted route that matches its path is selected, or else the default route.
 //  2. The client is authenticated as the route's [Login] says. Until then the default timeouts apply,

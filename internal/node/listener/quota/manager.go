@@ -3,7 +3,7 @@
 // Each user, client ID or IP address that a quota applies to has a token bucket. Usage is charged
 // after it has happened, so a bucket can go into debt, and the throttle time is the time in which the
 // quota pays off that debt. A client that has waited for it has therefore paid for its request, and is
-// served again whatever the other clients of the bucket have used since (ADR 0037).
+// served again whatever the other clients of the bucket have used since (docs/internals/security.md).
 package quota
 
 import (

@@ -9,9 +9,9 @@
 //
 // Users come from the static config or from the cluster metadata. A static user can log in before
 // the metadata is loaded, which is how nodes authenticate to each other while they form a cluster
-// (ADR 0037). Afterwards a stored user takes the place of a static one with its name (ADR 0048). An
-// unknown user goes through the same exchange as a known one, with a credential that matches no
-// password, and gets the same error.
+// (docs/internals/security.md). Afterwards a stored user takes the place of a static one with its
+// name (docs/internals/security.md). An unknown user goes through the same exchange as a known one,
+// with a credential that matches no password, and gets the same error.
 package sasl
 
 import (

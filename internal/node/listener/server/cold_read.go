@@ -27,7 +27,7 @@ const (
 
 // isColdRead reports whether region belongs to a lone consumer catching up on old data: the file
 // beyond the readahead window is not cached, and no other consumer has read the region recently.
-// Caching such data would evict pages that other consumers need (ADR 0014).
+// Caching such data would evict pages that other consumers need (docs/internals/storage.md).
 func (c *conn) isColdRead(region Region) bool {
 	// Reads tracks the recent readers of a file. It is nil for an active segment, which many
 	// consumers read.

@@ -21,7 +21,7 @@ const (
 )
 
 // diskQueues makes consumers of old data wait in the broker instead of in the queue of a device, where
-// every write and sync would wait behind them (ADR 0014). The zero value is ready to use.
+// every write and sync would wait behind them (docs/internals/storage.md). The zero value is ready to use.
 type diskQueues struct {
 	mu struct {
 		sync.Mutex

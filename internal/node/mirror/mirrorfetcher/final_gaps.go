@@ -13,7 +13,7 @@ import (
 
 // Compaction can remove the last batches of a source's log. A fetch then returns no records, although its
 // offset is below the high watermark. A response that is full or throttled looks the same, and to take that
-// for a gap would lose records. The fetcher therefore asks the source twice more (ADR 0073).
+// for a gap would lose records. The fetcher therefore asks the source twice more (docs/internals/mirrors.md).
 
 const (
 	// gapCheckInterval limits the cost of the checks while a backlog leaves many partitions without records.

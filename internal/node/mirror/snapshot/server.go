@@ -1,5 +1,5 @@
 // Package snapshot takes and commits the snapshots that make the failover of a mirror, a copy of
-// topics from another cluster, consistent (ADR 0070). A snapshot has the offsets of the groups and
+// topics from another cluster, consistent (docs/internals/mirrors.md). A snapshot has the offsets of the groups and
 // the ends of the logs, read while transaction markers are paused.
 //
 // The Server runs on every broker and serves the mirrors of other clusters. A Keeper runs in the

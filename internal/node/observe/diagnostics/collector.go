@@ -1,5 +1,5 @@
 // Package diagnostics lets an administrator read a node's recent log, config, metrics and Go profiles
-// (ADR 0064).
+// (docs/internals/services.md).
 //
 // A [Collector] produces each diagnostic. Two front ends share it: [Handler] on the HTTP listener, which
 // also works while a node waits for its quorum, and a tagged field of DescribeCluster, which needs no

@@ -1,4 +1,5 @@
-// Package remotereader serves reads of the remote log from a memory cache (KIP-405, ADR 0041).
+// Package remotereader serves reads of the remote log from a memory cache (KIP-405,
+// docs/internals/tiers-and-backups.md).
 //
 // Read never waits. If the index or the chunk that it needs is not cached, it queues a download,
 // and wakes the caller when that has ended. Readers of the same chunk share the download. A reader

@@ -7,7 +7,7 @@
 // in a follower's log.
 //
 // A tool that dies cannot harm the broker: a pause ends after pauseMax, and a session after
-// IdleTimeout. See docs/adr/0039-cluster-backup.md.
+// IdleTimeout. See docs/internals/tiers-and-backups.md.
 package backupsession
 
 import (

@@ -71,8 +71,8 @@ func (s *session) close() {
 // pause keeps this broker's coordinators from writing transaction markers, until resume is called
 // or pauseMax has passed. A backup pauses all brokers while it reads the end offsets, first those
 // of __transaction_state, then of __consumer_offsets, then of the rest. No transaction ends
-// meanwhile, so the backup has the decision of each marker and the records of each decision (ADR
-// 0039).
+// meanwhile, so the backup has the decision of each marker and the records of each decision
+// (docs/internals/tiers-and-backups.md).
 func (s *session) pause() error {
 	clock := s.opt.Env.Clock
 	deadline := clock.Now().Add(pauseMax)

@@ -8,7 +8,7 @@
 //
 // A partition that is loading, flushing, truncating, throttled or backing off leaves the session and
 // returns when it is ready. The fetcher then ends its long poll with a private WakeFetch request. That
-// costs a round trip, so the fetcher first waits for syncs that are shorter than one (ADR 0027).
+// costs a round trip, so the fetcher first waits for syncs that are shorter than one (docs/internals/replication.md).
 package fetcher
 
 import (

@@ -17,7 +17,7 @@ type Integrity struct {
 }
 
 // Integrity assesses p's log, so that crash recovery knows which transactions may have lost records
-// (ADR 0019). It is meaningful after WaitLoaded.
+// (docs/internals/coordinators.md). It is meaningful after WaitLoaded.
 func (lm *Manager) Integrity(p *partition.Partition) Integrity {
 	d := lm.dirOf(p.LogDir())
 	// A leader is suspended while its log does not continue the remote log yet, or has a leader

@@ -20,7 +20,7 @@ import (
 )
 
 // The logs of deleted topics, and the segments that a shortened retention or a new compaction takes, are
-// set aside for `moldau topic undelete` (ADR 0107). Unlike the other set-aside logs, they are a
+// set aside for `moldau topic undelete` (docs/internals/set-aside.md). Unlike the other set-aside logs, they are a
 // convenience: they raise no alarm, and whatever prevents keeping them lets the deletion go on.
 
 // undeleteLogsMax limits the directories that a broker keeps for an undelete.

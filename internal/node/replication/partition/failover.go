@@ -10,7 +10,7 @@ import (
 // snapshot returns the partition's offsets in the last snapshot of its mirror, and false if it has
 // none. A mirror copies topics from another cluster, the source. A snapshot holds the source's
 // offsets at a moment when no transaction had only some of its markers. A consistent failover
-// truncates the logs to it (ADR 0070).
+// truncates the logs to it (docs/internals/mirrors.md).
 func (p *Partition) snapshot() (staterecord.PartitionSnapshot, bool) {
 	return p.Settings().Mirror.PartitionSnapshot(p.Name.Partition)
 }

@@ -12,7 +12,7 @@ import (
 // write. No append waits for that. If the writeback falls behind, the syncs do the rest.
 //
 // Followers that copy a backlog could always outrun the disk, so their fetches do wait. Such logs have
-// their own queue, so that they and the others cannot starve each other. See ADR 0110.
+// their own queue, so that they and the others cannot starve each other. See docs/internals/flusher.md.
 const (
 	// copyBacklogMax is the number of unwritten bytes in all copies of a directory at which the followers
 	// that lack committed records stop fetching. A limit for each would add up to more than the kernel

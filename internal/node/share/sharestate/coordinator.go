@@ -1,6 +1,6 @@
 // Package sharestate stores the state of share partitions in __share_group_state (KIP-932). The
 // [Coordinator] runs the state machines of core/sharestate. The [Client] takes requests to the right
-// coordinator, on this or another broker, and retries them. See ADR 0056.
+// coordinator, on this or another broker, and retries them. See docs/internals/queues.md.
 package sharestate
 
 import (
