@@ -233,9 +233,9 @@ func writeExplanation(w io.Writer, e admin.Explanation) {
 		verdict, e.Principal, e.Operation, e.ResourceType, e.Name, from, e.Rule)
 	// Missing is the narrowest ACL that would allow the action.
 	if m := e.Missing; m != nil {
-		resource := []string{"--" + m.ResourceType, m.Name}
+		resource := []any{humanize.Flag("--" + m.ResourceType), m.Name}
 		if m.ResourceType == access.Cluster.String() {
-			resource = []string{"--cluster"}
+			resource = []any{humanize.Flag("--cluster")}
 		}
 		fmt.Fprintf(w, "  missing: moldau acl create --principal %s --operation %s %s\n",
 			humanize.ShellWord(m.Principal), humanize.ShellWord(strings.ToLower(m.Operation)),

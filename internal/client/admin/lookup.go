@@ -30,12 +30,7 @@ func (d Dialer) resolve(ctx context.Context, address string) (to route, err erro
 		ctx, cancel = context.WithTimeout(ctx, d.LookupTimeout)
 		defer cancel()
 	}
-	to.Route, err = d.Resolver.Resolve(ctx, to.target)
-	// A name that was removed, as that of a stopped pod, may have lost its address to another broker.
-	// Unlike a node, a client would not notice that.
-	if failure, ok := errors.AsType[*net.DNSError](to.LookupErr); ok && failure.IsNotFound {
-		err = failure
-	}
+	to.Route, err = d.Resolver.ResolveForClient(ctx, to.target)
 	if errors.Is(err, context.DeadlineExceeded) {
 		host, _, _ := net.SplitHostPort(to.target) // it has been looked up
 		err = &net.DNSError{UnwrapErr: err, Err: "i/o timeout", Name: host, IsTimeout: true}

@@ -157,6 +157,7 @@ func (op *consumerOp) downgradeToClassic() {
 		stored.Assignment = encodeClassicAssignment(m, op.cluster)
 		v.Members = append(v.Members, stored)
 	}
+	op.out.IsLarge = true
 	op.deleteGroup()
 	op.appendRecord(&GroupMetadataRecord{ID: op.id, Value: &v})
 }

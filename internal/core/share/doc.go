@@ -16,7 +16,7 @@
 // response that reveals it waits until IsWritten. A write with an unknown outcome is simply
 // followed by one that holds the whole state. Only a partition with a large state ever writes less.
 //
-// Acquisitions and renewals wait too, although locks are not stored. Their write proves that no
+// Acquisitions and renewals wait too, although few locks are stored. Their write proves that no
 // newer leader has read the state. A deposed leader therefore cannot deliver a record that its
 // successor has locked or has seen accepted (INV-Q2, INV-Q3).
 //

@@ -20,3 +20,10 @@ func TestShellReadsAWordAsItsText(t *testing.T) {
 		t.Errorf("%s: got %q, %v", words, out, err)
 	}
 }
+
+func TestNameNeverBecomesAFlag(t *testing.T) {
+	t.Parallel()
+	if got := ShellWords([]any{Flag("--to"), -1, "-bevil.example"}); got != "--to -1 '<-bevil.example>'" {
+		t.Errorf("got %s", got)
+	}
+}

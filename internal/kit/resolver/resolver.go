@@ -4,6 +4,7 @@ package resolver
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/netip"
 	"sync"
@@ -15,6 +16,8 @@ import (
 const (
 	// lookupPatience is how long a lookup may delay the connections to a host whose address is known.
 	lookupPatience = 100 * time.Millisecond
+	// freshTime is how long a client takes a known address without waiting for a slow lookup.
+	freshTime = time.Minute
 	// hostsMax limits the remembered hosts, and the lookups in progress.
 	hostsMax = 1024
 )
@@ -30,16 +33,23 @@ type Resolver struct {
 	tasks *env.Tasks
 	mu    struct {
 		sync.Mutex
-		known   map[string][]net.IPAddr
+		known   map[string]answer
 		pending map[string]*lookup
 		closed  bool
 	}
 }
 
+// answer is the result of the last successful lookup of a host.
+type answer struct {
+	addrs     []net.IPAddr
+	at        time.Time
+	isRemoved bool // a later lookup has said that the name does not exist
+}
+
 // lookup is one query, which all connections to the host share.
 type lookup struct {
 	slowAt time.Time
-	last   []net.IPAddr  // the result of the last successful lookup, or nil
+	last   answer        // zero if there is none
 	done   chan struct{} // closed once addrs and err are set
 	addrs  []net.IPAddr
 	err    error
@@ -49,7 +59,7 @@ type lookup struct {
 func New(e env.Env) *Resolver {
 	r := &Resolver{env: e, tasks: env.NewTasks(context.Background(), e)}
 	r.dns, _ = e.Net.(env.DNS)
-	r.mu.known = make(map[string][]net.IPAddr)
+	r.mu.known = make(map[string]answer)
 	r.mu.pending = make(map[string]*lookup)
 	return r
 }
@@ -91,24 +101,46 @@ func (r *Resolver) finishLookup(host string, l *lookup) {
 	delete(r.mu.pending, host)
 	close(l.done)
 	if l.err != nil {
+		if last, ok := r.mu.known[host]; ok && isNotFound(l.err) {
+			last.isRemoved = true
+			r.mu.known[host] = last
+		}
 		return
 	}
 	if len(r.mu.known) >= hostsMax { // the hosts that are still in use return with their next connection
 		clear(r.mu.known)
 	}
-	r.mu.known[host] = l.addrs
+	r.mu.known[host] = answer{addrs: l.addrs, at: r.env.Clock.Now()}
+}
+
+func isNotFound(err error) bool {
+	failure, ok := errors.AsType[*net.DNSError](err)
+	return ok && failure.IsNotFound
 }
 
 // Resolve returns the route to address (host:port). If r is nil, the route leaves the lookup to the dial.
 func (r *Resolver) Resolve(ctx context.Context, address string) (Route, error) {
+	return r.resolve(ctx, address, false /* isClient */)
+}
+
+// ResolveForClient is Resolve for a caller that would not notice if another server has taken over an address,
+// as happens to that of a stopped pod. It waits for a slow lookup unless the known address is fresh, and never
+// uses that of a removed name.
+func (r *Resolver) ResolveForClient(ctx context.Context, address string) (Route, error) {
+	return r.resolve(ctx, address, true /* isClient */)
+}
+
+func (r *Resolver) resolve(ctx context.Context, address string, isClient bool) (Route, error) {
 	host, port, _ := net.SplitHostPort(address) // the dial reports a malformed address
 	l := r.startLookup(host)
 	if l == nil {
 		return Route{address: address}, nil
 	}
-	route := Route{env: &r.env, port: port, ips: l.last, isStale: true}
+	route := Route{env: &r.env, port: port, ips: l.last.addrs, isStale: true}
+	isUsable := l.last.addrs != nil && (!isClient || !l.last.isRemoved)
+	isFresh := r.env.Clock.Now().Sub(l.last.at) < freshTime
 	var slow <-chan time.Time
-	if l.last != nil {
+	if isUsable && (isFresh || !isClient) {
 		timer := r.env.Clock.NewTimer(l.slowAt.Sub(r.env.Clock.Now()))
 		defer timer.Stop()
 		slow = timer.C()
@@ -118,7 +150,7 @@ func (r *Resolver) Resolve(ctx context.Context, address string) (Route, error) {
 		return Route{}, ctx.Err()
 	case <-slow:
 	case <-l.done:
-		if l.err == nil || l.last == nil {
+		if l.err == nil || !isUsable || (isClient && isNotFound(l.err)) {
 			return Route{env: &r.env, port: port, ips: l.addrs}, l.err
 		}
 		route.LookupErr = l.err

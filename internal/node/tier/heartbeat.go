@@ -127,7 +127,8 @@ func (g *guard) runPlan() (again time.Duration, err error) {
 	switch {
 	case hasWritten || (plan.Advance && !isConfirmed):
 		return confirmationPause, nil
-	case plan.Advance && tier.IsIdle(g.m.image.Load().Heartbeat()):
+	// After the first idle heartbeat, each broker checks that the store has it, and else writes it.
+	case plan.Advance && tier.IsIdle(im.Heartbeat()) && tier.IsIdle(g.m.image.Load().Heartbeat()):
 		return tier.IdleInterval - g.writeTime, nil
 	case plan.Advance:
 		return max(g.interval-g.writeTime, 0), nil // the write has used a part of the interval

@@ -110,9 +110,7 @@ func (d *bucketDraft) remove(ctx context.Context, name string) error {
 	if objectstore.IsRefused(err) {
 		return nil
 	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.mu.objects[path.Dir(name)][name] = draftObject{rewrite: last.rewrite, isDeleted: err == nil}
+	d.markDeleted(name, err == nil)
 	return err
 }
 
@@ -168,8 +166,18 @@ func (d *bucketDraft) reuse(ctx context.Context, id string, f File) bool {
 	if errors.Is(err, objectstore.ErrUnavailable) {
 		d.cannotCopy.Store(true)
 	}
+	if errors.Is(err, objectstore.ErrArchived) || errors.Is(err, objectstore.ErrNotFound) { // nothing was written
+		d.markDeleted(f.Name, true)
+	}
 	_ = d.remove(ctx, f.Name) // if that fails, the upload gets another key
 	return false
+}
+
+func (d *bucketDraft) markDeleted(name string, isDeleted bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	objects := d.mu.objects[path.Dir(name)]
+	objects[name] = draftObject{rewrite: objects[name].rewrite, isDeleted: isDeleted}
 }
 
 func (d *bucketDraft) finishDir(string) error { return nil }

@@ -247,9 +247,9 @@ func (e *MismatchError) Error() string {
 	if e.isLostState {
 		advice = "Start each instance once: one with the rows refills the changelog. Failing that, stop them"
 	}
-	reset := []string{e.application}
+	reset := []any{e.application}
 	if len(e.Unproven) > 0 {
-		reset = append(reset, "--delete", strings.Join(e.Unproven, ","))
+		reset = append(reset, humanize.Flag("--delete"), strings.Join(e.Unproven, ","))
 	}
 	return fmt.Sprintf("%s. %s and run `moldau streams reset %s` (`moldau streams accept %s` continues with "+
 		"possibly wrong results)", e.cause, advice, humanize.ShellWords(reset), humanize.ShellWord(e.application))

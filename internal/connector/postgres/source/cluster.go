@@ -99,9 +99,9 @@ func (t *topicInfo) requireConfigs(required map[string]*string) postgres.Finding
 	if wanted == nil {
 		return nil
 	}
-	arguments := []string{t.name}
+	arguments := []any{t.name}
 	for _, setting := range wanted {
-		arguments = append(arguments, "-c", setting)
+		arguments = append(arguments, humanize.Flag("-c"), setting)
 	}
 	return postgres.Findings{problem("run: moldau topic alter "+humanize.ShellWords(arguments),
 		"the topic %s has %s, which can lose records", t.name, strings.Join(actual, ", "))}
