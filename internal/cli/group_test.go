@@ -65,10 +65,14 @@ func TestGroupLifecycle(t *testing.T) {
 		topic + ",0,99":            "is out of range for partition 0",
 		topic + ",9,0":             "has no partition 9",
 		"nosuch-" + topic + ",0,0": "does not exist",
+
+		"\ufeff" + topic + ",9,0\r\n": "has no partition 9",
+		strings.Repeat("x", 1<<20):    "line 1: expected",
+		strings.Repeat("x", 33<<20):   "limit of 32 MiB",
 	} {
 		r := s.run(line, "group", "seek", group, "--file", "-")
 		if r.code != exitFailed || !strings.Contains(r.stderr, want) {
-			t.Errorf("seek to %s: %d %s", line, r.code, r.stderr)
+			t.Errorf("seek to %.100s: %d %s", line, r.code, r.stderr)
 		}
 	}
 	s.mustRun("", "group", "delete", group, "--topic", topic)

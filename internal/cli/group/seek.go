@@ -1,7 +1,6 @@
 package group
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -61,7 +60,7 @@ or --partition selects partitions.
 	}
 	f := cmd.Flags()
 	f.StringVar(&o.to, "to", "", "position to seek to")
-	f.StringVar(&o.file, "file", "", "file with lines of topic,partition,offset, or - for standard input")
+	f.StringVar(&o.file, "file", "", "file of up to 32 MiB with lines of topic,partition,offset, or - for standard input")
 	f.StringSliceVar(&o.topics, "topic", nil,
 		"seek in these topics, even if the group has no committed offsets for them")
 	f.StringSliceVarP(&o.partitions, "partition", "p", nil, "seek only in these partitions, such as 0,2-4")
@@ -116,7 +115,7 @@ func seek(ctx context.Context, c *command.CLI, group string, o seekOptions) erro
 		fmt.Fprintf(c.Stderr, "would create group %s, which does not exist\n", name)
 	case isNew:
 		fmt.Fprintf(c.Stderr, "created group %s; if the name is a mistake, run: %s %s\n",
-			name, c.AddFlagsToSuggestions("moldau group delete"), humanize.ShellWord(name))
+			name, c.AddFlagsToSuggestions("moldau group delete"), humanize.ShellWord(group))
 	}
 	return c.Print(list, func(w io.Writer) {
 		var rows [][]string
@@ -172,6 +171,8 @@ func parseTopicPartitions(items []string) (topics []string, partitions map[strin
 	return topics, partitions, nil
 }
 
+const offsetsBytesMax = 32 << 20
+
 // readOffsets reads lines of topic,partition,offset.
 func readOffsets(c *command.CLI, name string) (admin.Offsets, error) {
 	in := c.Stdin
@@ -183,26 +184,31 @@ func readOffsets(c *command.CLI, name string) (admin.Offsets, error) {
 		defer file.Close()
 		in = file
 	}
+	content, err := io.ReadAll(io.LimitReader(command.DecodeByteOrderMark(in), offsetsBytesMax+1))
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("%s: %w", name, err)
+	case len(content) > offsetsBytesMax:
+		return nil, fmt.Errorf("%s is larger than the limit of %d MiB", name, offsetsBytesMax>>20)
+	}
 	found := make(admin.Offsets)
-	lines := bufio.NewScanner(in)
-	for n := 1; lines.Scan(); n++ {
-		line := strings.TrimSpace(lines.Text())
+	n := 0
+	for line := range strings.Lines(string(content)) {
+		n++
+		line = strings.TrimSpace(line)
 		if line == "" || strings.HasPrefix(line, "#") {
 			continue
 		}
 		fields := strings.Split(line, ",")
 		if len(fields) != 3 {
-			return nil, fmt.Errorf("%s, line %d: expected topic,partition,offset but got %q", name, n, line)
+			return nil, fmt.Errorf("%s, line %d: expected topic,partition,offset but got %.300q", name, n, line)
 		}
 		p, badPartition := strconv.ParseInt(fields[1], 10, 32)
 		offset, badOffset := strconv.ParseInt(fields[2], 10, 64)
 		if err := errors.Join(badPartition, badOffset); err != nil || p < 0 || offset < 0 {
-			return nil, fmt.Errorf("%s, line %d: expected topic,partition,offset but got %q", name, n, line)
+			return nil, fmt.Errorf("%s, line %d: expected topic,partition,offset but got %.300q", name, n, line)
 		}
 		found.Set(fields[0], int32(p), offset)
-	}
-	if err := lines.Err(); err != nil {
-		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 	if len(found) == 0 {
 		return nil, fmt.Errorf("%s has no offsets", name)

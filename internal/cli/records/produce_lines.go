@@ -240,7 +240,8 @@ func (p *lineProducer) onFailure(ctx context.Context, chunk *sentChunk, i int, e
 	}
 	if index := chunk.first + int64(i); p.mu.err == nil || index < p.mu.errIndex {
 		location := chunk.lines[i].location()
-		if errors.Is(err, kerr.InvalidRecord) || errors.Is(err, kerr.InvalidTimestamp) {
+		isOfBatch := errors.Is(err, kerr.InvalidRecord) || errors.Is(err, kerr.InvalidTimestamp)
+		if isOfBatch && index < p.mu.read-1 {
 			location += " or a later line of its batch"
 		}
 		p.mu.err = command.WithLocation(location, admin.TranslateFor(err, p.source.topic))

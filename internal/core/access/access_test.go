@@ -276,6 +276,7 @@ func TestChangeCopiesFewACLsOfItsResource(t *testing.T) {
 	runtime.ReadMemStats(&before)
 	x = x.Remove(device(7)).Add(device(-1))
 	runtime.ReadMemStats(&after)
+	runtime.KeepAlive(x)
 	if bytes := after.TotalAlloc - before.TotalAlloc; bytes > 30_000 {
 		t.Errorf("two changes have allocated %d bytes", bytes)
 	}

@@ -24,7 +24,8 @@ var excusedCommands = map[string]string{
 	"it changes the cluster, and has no dry run": `produce, acl create, backup create, bench, client subscribe,
 		client unsubscribe, cluster add-voter, cluster remove-voter, cluster set-aside delete, cluster unregister,
 		config set, iceberg forget, iceberg sink, mirror alter, mirror create, mirror delete, mirror failover,
-		mirror promote, mirror resume, mirror resync, pg forget, pg resync, queue create, queue delete, queue pause,
+		mirror promote, mirror resume, mirror resync, pg dismiss, pg forget, pg resync, pipe forget,
+		queue create, queue delete, queue pause,
 		queue purge, queue resume, queue work, quota delete, quota set, schema delete, schema register, streams accept,
 		streams skip, token create, token renew, token revoke, txn abort, user create, user delete, user set-password`,
 	"it runs brokers":                       "demo, dev, serve",
@@ -55,6 +56,7 @@ func topicViews() []view {
 		{line: "topic describe copied", text: `owner +mirror prod \(read-only\)`, json: `"readOnly":true,"owner"`},
 		{line: "topic describe shop-eu-counts-changelog", text: `application shop-eu `, json: `"name":"shop-eu"`},
 		{line: "topic describe java-totals-changelog", text: `application java `, json: `"name":"java"`},
+		{line: "topic count orders", text: `(?s)RECORDS.* [1-9]\d*\n`, json: `"records":[1-9]`},
 		{line: "topic create new --dry-run", text: `new would be created`, json: `"new"`},
 		{line: "topic alter --regex shop.* -p 9 --dry-run", text: `shop-logs`, hides: ofApplications},
 		{line: "topic alter --regex shop.* -c moldau.protected=true --dry-run", text: `shop-eu-months-changelog`},
@@ -117,6 +119,7 @@ func groupViews() []view {
 		{line: "pg status", text: `(?s)archive.*office`, hides: `branch`},
 		{line: "pg source office --dsn-file office.dsn --tables public.invoices --check", text: `preconditions hold`, json: `^\[]$`},
 		{line: "pg sink archive --dsn-file archive.dsn --topics office.public.invoices --check", text: `preconditions hold`, json: `^\[]$`},
+		{line: "pipe status", text: `no connectors`, json: `^\[]$`},
 		{line: "iceberg status", text: `no connectors`, json: `^\[]$`},
 	}
 }
@@ -212,6 +215,7 @@ func routeFacts() []routeFact {
 		{"topics", `"name":"moving"[^}]*"underReplicatedPartitions":0`},
 		{"topics/deleted", `"topic":"scratch"`},
 		{"topic?name=copied", `"readOnly":true,"owner":{"kind":"mirror"`},
+		{"topic/counts?name=orders", `"records":[1-9]`},
 		{"topic/groups?name=orders", `"billing".*"emptied"`},
 		{"topic/records?name=orders", `"format":"avro"`},
 		{"schemas", `"payments-value","type":"PROTOBUF"`},

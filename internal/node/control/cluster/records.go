@@ -86,7 +86,10 @@ func DecodeRecords(data []byte) ([]staterecord.Record, error) {
 
 // leadingLevels returns the feature levels in an entry or a snapshot. Only a NoOp can precede them.
 func leadingLevels(data []byte) (levels []staterecord.Record) {
-	for value := range quorum.Records(data) {
+	for value, err := range quorum.Records(data) {
+		if err != nil {
+			break
+		}
 		r, err := staterecord.Decode(value)
 		if err != nil {
 			break
