@@ -104,7 +104,7 @@ func TestLatencyThroughRepartitions(t *testing.T) {
 		for _, name := range []string{"first", "second", "third"} {
 			records = SelectKey(records, func(key, _ string) string { return key + "'" }).Repartition(Named(name))
 		}
-		rows := stringSource(b, "rows").ToTable()
+		rows := stringSource(b, "rows").ToTable(LoadByTime())
 		LeftJoinTable(records, rows, func(value string, _ Opt[string]) string { return value }).To("out")
 		s := newTestApp(t, b, 2, "in", "rows", "out")
 		c := &timedCluster{commitTime: 2 * time.Millisecond}

@@ -26,7 +26,7 @@ groups:
       # A partition has no series before its first record, and for a moment while its leader changes.
       - record: moldau_group_uncommitted_since_offset
         expr: |
-            moldau_group_uncommitted_since_offset{job=~"moldau.*"}
+          moldau_group_uncommitted_since_offset{job=~"moldau.*"}
             and on (job, consumergroup, topic, partition) moldau_group_uncommitted_partition
           or
               max by (job, topic, partition) (last_over_time(moldau_partition_records_end_offset{job=~"moldau.*"}[1h]))

@@ -79,7 +79,8 @@ func TestInternalJSONKeepsInvalidUTF8(t *testing.T) {
 		"lookup": {
 			add: func(b *streams.Builder, s stream) stream {
 				s = streams.SelectKey(s, valueOf).WithKeySerde(text)
-				return streams.LeftJoinTable(s, streams.TableSource(b, "table", text, text), keepLeft)
+				table := streams.TableSource(b, "table", text, text, streams.LoadByTime())
+				return streams.LeftJoinTable(s, table, keepLeft)
 			},
 			want: unchanged,
 		},

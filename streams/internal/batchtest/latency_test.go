@@ -80,7 +80,7 @@ func (c latencyCase) run(t *testing.T) {
 		s = s.Repartition(streams.Named(fmt.Sprint("hop", hop)))
 	}
 	keep := func(value string, _ streams.Opt[string]) string { return value }
-	streams.LeftJoinTable(s, textSource(b, "rows").ToTable(), keep).To("out")
+	streams.LeftJoinTable(s, textSource(b, "rows").ToTable(streams.LoadByTime()), keep).To("out")
 	plan := buildPlan(t, b)
 
 	synctest.Test(t, func(t *testing.T) {
