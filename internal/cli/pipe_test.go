@@ -49,6 +49,7 @@ func TestPipeStopsAtABadRecordAndContinues(t *testing.T) {
 
 	s.expectPipe(exitFailed, "record 3 of partition 0 of in: the mapping has failed", mask...)
 	const before = `a={"total":9007199254740993}@1000[h=1] a=@3000[]`
+	s.awaitOutput("consume out --until end -f %k", "a") // a commit is acknowledged before its marker is written
 	s.expectRecords("out", "%k=%v@%T[%h]", before)
 	s.expect("pipe status mask-orders", exitFailed, "group seek moldau-pipe-mask-orders --to 4 --topic in:0")
 

@@ -60,7 +60,8 @@ or --partition selects partitions.
 	}
 	f := cmd.Flags()
 	f.StringVar(&o.to, "to", "", "position to seek to")
-	f.StringVar(&o.file, "file", "", "file of up to 32 MiB with lines of topic,partition,offset, or - for standard input")
+	f.StringVar(&o.file, "file", "",
+		"file of up to 32 MiB with lines of topic,partition,offset, or - for standard input")
 	f.StringSliceVar(&o.topics, "topic", nil,
 		"seek in these topics, even if the group has no committed offsets for them")
 	f.StringSliceVarP(&o.partitions, "partition", "p", nil, "seek only in these partitions, such as 0,2-4")

@@ -72,7 +72,7 @@ func TestHealthNamesWaysAroundTheACLs(t *testing.T) {
 		createUser("node")
 		alterConfig(kadm.SetConfig, trustStore, "/truststore")
 		alterConfig(kadm.SetConfig, config.MappedListenersKey, "CLIENT://10.0.0.2:9092")
-		c.expectNotes(client, "User:admin owns 2 delegation tokens", `moldau user delete "node"`,
+		c.expectNotes(client, "User:admin owns 2 delegation tokens", "moldau user delete node",
 			"node 2 decide who can log in or where clients connect: "+trustStore+", "+config.MappedListenersKey+";")
 
 		_, err := adm.AlterUserSCRAMs(c.context(), []kadm.DeleteSCRAM{{User: "node", Mechanism: kadm.ScramSha256}}, nil)
