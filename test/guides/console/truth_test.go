@@ -219,6 +219,13 @@ func TestHangingRegistryIsReported(t *testing.T) {
 	b.see("Cannot tell whether the topic has a schema")
 }
 
+// misspelling also subscribes to a topic that does not exist, as the Java client does. kgo leaves it out.
+type misspelling struct{ kgo.GroupBalancer }
+
+func (m misspelling) JoinGroupMetadata(topics []string, owned map[string][]int32, generation int32) []byte {
+	return m.GroupBalancer.JoinGroupMetadata(append(topics, "ordres"), owned, generation)
+}
+
 func TestLagWithoutACommitIsALowerBound(t *testing.T) {
 	skipInSample(t)
 	node := subject.StartNode(t, "group.initial.rebalance.delay.ms=0")
@@ -228,8 +235,8 @@ func TestLagWithoutACommitIsALowerBound(t *testing.T) {
 	var offsets kadm.Offsets
 	offsets.AddOffset("orders", 0, 1, -1)
 	must(t, cl.admin.CommitAllOffsets(t.Context(), "billing", offsets))
-	consumer := connect(t, node.Address, kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders", "ordres"),
-		kgo.DisableAutoCommit())
+	consumer := connect(t, node.Address, kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"),
+		kgo.Balancers(misspelling{kgo.RangeBalancer()}), kgo.DisableAutoCommit())
 	background(t, func(ctx context.Context) {
 		for ctx.Err() == nil {
 			consumer.PollFetches(ctx)
