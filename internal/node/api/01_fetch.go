@@ -350,7 +350,20 @@ func (f *fetchOp) readPartition(entry *fetchsession.Partition) (r partitionResul
 	if f.fromFollower() {
 		r.Result, ready = f.readForFollower(p, entry)
 	} else {
-		r.Result, ready = f.reader.Read(p, positionOf(entry))
+		r.Result, ready = f.readForConsumer(p, entry)
+	}
+	return r, ready
+}
+
+// readForConsumer reads like logreader.Fetch.Read. A consumer takes an empty response for the end of
+// the partition, so a recovered log counts as loading at its high watermark until it is synced.
+func (f *fetchOp) readForConsumer(
+	p *partition.Partition, entry *fetchsession.Partition,
+) (r logreader.Result, ready bool) {
+	awaitsSync := p.AwaitsRecoverySync()
+	r, ready = f.reader.Read(p, positionOf(entry))
+	if awaitsSync && r.Code == errcode.None && entry.Offset >= r.End {
+		return logreader.ErrorResult(errcode.NotLeaderOrFollower), false
 	}
 	return r, ready
 }

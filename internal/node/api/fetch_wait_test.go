@@ -9,7 +9,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/node/replication/partition"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
 const (
@@ -26,6 +28,34 @@ func (h *harness) createHalfLoadedTopic() (id ident.TopicID, finishLoading func(
 	id = h.createTopic("t", 2)
 	h.deferredOpens[0]()
 	return id, h.deferredOpens[1]
+}
+
+// createRecoveredTopic creates the durable topic "t" as it is after a crash. Its only partition has a
+// batch for each value and the checkpointed high watermark hw, and is not synced before Flush.
+func (h *harness) createRecoveredTopic(hw moldau.Offset, values ...string) *partition.Partition {
+	h.enableDurableMode()
+	h.deferLogOpen = true
+	p := h.Partitions.Get(h.createTopic("t", 1), 0)
+	log, err := commitlog.Open(commitlog.Options{
+		FS:        h.Env.FS,
+		Now:       h.Env.Clock.Now,
+		Dir:       h.dir + "/recovered",
+		Partition: p.Name,
+		TopicID:   p.ID,
+		Config:    p.Settings().Log,
+	})
+	if err != nil {
+		h.t.Fatal(err)
+	}
+	for _, value := range values {
+		if _, err := log.Append(batchOf(h.t, value), 0); err != nil {
+			h.t.Fatal(err)
+		}
+	}
+	if err := p.FinishLoading(log, hw); err != nil {
+		h.t.Fatal(err)
+	}
+	return p
 }
 
 // expectFetch sends req with consumerMaxWait, and checks the partitions and the delay of the
@@ -52,6 +82,37 @@ func TestFullFetchListsALoadingPartition(t *testing.T) {
 			time.AfterFunc(time.Millisecond, func() { h.produce("t", 0, "a") })
 			h.expectFetch(req, want, time.Millisecond) // the error does not end the wait
 			h.expectFetch(req, want, 0)
+		})
+	}
+}
+
+// An empty response would tell a consumer such as `kcat -e` that it has read the whole partition.
+func TestFetchFindsNoFalseEndAfterACrash(t *testing.T) {
+	for _, isIncremental := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			h := newHarness(t)
+			p := h.createRecoveredTopic(1 /* hw */, "a", "b", "c")
+			var session, epoch int32
+			expect := func(at moldau.Offset, want string, after time.Duration) {
+				t.Helper()
+				req := fetchRequest(p.ID, session, epoch, map[int32]moldau.Offset{0: at})
+				resp := h.expectFetch(req, map[int32]string{0: want}, after)
+				if isIncremental {
+					session = resp.SessionID
+					epoch++
+				}
+			}
+			expect(0, "NONE 1 records", 0) // these stay readable if a full disk delays the sync
+			expect(1, loadingPartition, consumerMaxWait)
+			expect(2, loadingPartition, consumerMaxWait)
+			time.AfterFunc(time.Millisecond, func() {
+				if err := p.Flush(); err != nil {
+					t.Error(err)
+				}
+			})
+			expect(1, "NONE 2 records", time.Millisecond)
+			atEnd := fetchRequest(p.ID, 0, -1, map[int32]moldau.Offset{0: 3})
+			h.expectFetch(atEnd, map[int32]string{0: emptyPartition}, consumerMaxWait)
 		})
 	}
 }

@@ -13,7 +13,6 @@ import (
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
-	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
 // fetchRequest returns a Fetch for one topic with the given offset per partition.
@@ -364,27 +363,7 @@ func TestDurableProduceWaitsForFlush(t *testing.T) {
 // after a restart, ListOffsets never returns a lower end offset than before.
 func TestEndOffsetNotAvailableUntilSynced(t *testing.T) {
 	h := newHarness(t)
-	h.enableDurableMode()
-	h.deferLogOpen = true
-	id := h.createTopic("t", 1)
-	p := h.Partitions.Get(id, 0)
-	log, err := commitlog.Open(commitlog.Options{
-		FS:        h.Env.FS,
-		Now:       h.Env.Clock.Now,
-		Dir:       h.dir + "/recovered",
-		Partition: p.Name,
-		TopicID:   id,
-		Config:    p.Settings().Log,
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := log.Append(batchOf(t, "a"), 0); err != nil {
-		t.Fatal(err)
-	}
-	if err := p.FinishLoading(log, 0); err != nil {
-		t.Fatal(err)
-	}
+	p := h.createRecoveredTopic(0 /* hw */, "a")
 	listOffset := func(version int16, timestamp int64) kmsg.ListOffsetsResponseTopicPartition {
 		part := kmsg.NewListOffsetsRequestTopicPartition()
 		part.Timestamp, part.CurrentLeaderEpoch = timestamp, -1

@@ -84,8 +84,10 @@ func TestHostileConversations(t *testing.T) {
 	b.Kill()
 	b.Restart(t) // the data on disk must still be recoverable
 	c = dial(t, b.Address)
-	if n := len(decodeBatches(c, fetch(c, topic, 0).RecordBatches)); n != 1 {
-		t.Errorf("after a restart a well-behaved client fetched %d batches", n)
+	fetched := fetch(c, topic, 0)
+	if n := len(decodeBatches(c, fetched.RecordBatches)); n != 1 {
+		t.Errorf("after a restart a well-behaved client fetched %d batches, with error %d and high watermark %d",
+			n, fetched.ErrorCode, fetched.HighWatermark)
 	}
 }
 

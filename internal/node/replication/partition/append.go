@@ -295,7 +295,8 @@ func (p *Partition) finishFlushLocked(log *commitlog.Log, err error) (toNotify n
 			toNotify = p.publishHighWatermarkLocked()
 		}
 		if err == nil {
-			p.resumeFetchesLocked() // a durable topic's follower fetches only after a sync
+			p.hasUnsyncedRecovery.Store(false) // after the high watermark has been published
+			p.resumeFetchesLocked()            // a durable topic's follower fetches only after a sync
 		}
 		p.hasCopied.Store(false)
 		remaining := log.UnsyncedBytes()

@@ -96,6 +96,8 @@ type Partition struct {
 	// checkpoint files, before a truncation or to make a new log start offset durable.
 	checkpointRequest atomic.Pointer[CheckpointRequest]
 	offsets           publishedOffsets
+	// hasUnsyncedRecovery is set from the recovery of a durable log until its first sync.
+	hasUnsyncedRecovery atomic.Bool
 	// removals tells followers about the tombstones and markers that compaction has removed. count
 	// changes with each removal, and none was removed at or above the offset end.
 	removals struct{ count, end atomic.Int64 }
@@ -246,9 +248,11 @@ func (p *Partition) FinishLoading(log *commitlog.Log, hw moldau.Offset) error {
 	if err != nil {
 		p.log.Store(nil) // never online, so no reader has the log
 	} else {
-		p.state.Store(int32(online))
 		s := p.settings.Load()
-		if log.RecoveryPoint() < log.End() { // recovery found unsynced records
+		foundUnsynced := log.RecoveryPoint() < log.End()
+		p.hasUnsyncedRecovery.Store(foundUnsynced && s.durable())
+		p.state.Store(int32(online))
+		if foundUnsynced {
 			p.scheduleFlushLocked(s.flushInterval())
 			if s.durable() {
 				p.requestSync() // again: an earlier request may have been served before p was online

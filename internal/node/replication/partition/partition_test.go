@@ -153,6 +153,28 @@ func TestRestartOfADurablePartition(t *testing.T) {
 	}
 }
 
+// Followers can delay the high watermark for ever, so the wait of consumers must end with the sync.
+func TestRecoveryDoesNotAwaitFollowers(t *testing.T) {
+	h := newLeader(t, syncedSettings())
+	h.append(h.batch(1, 10), false, nil, 0)
+	if err := h.MarkGone().Close(); err != nil {
+		t.Fatal(err)
+	}
+	s := syncedSettings()
+	h.Partition = New(pageviews, ident.TopicID{1}, NewDirectory("/data"), h.flusher, new(TopicStats), &s)
+	h.becomeLeader(replicated(1, 2, 1, 2, 3))
+	h.open()
+	if !h.AwaitsRecoverySync() {
+		t.Error("the recovered log awaits no sync")
+	}
+	if err := h.Flush(); err != nil {
+		t.Fatal(err)
+	}
+	if h.AwaitsRecoverySync() || h.HighWatermarkCaughtUp() {
+		t.Errorf("after the sync: awaits it %t, caught up %t", h.AwaitsRecoverySync(), h.HighWatermarkCaughtUp())
+	}
+}
+
 // A running flusher completes every durable append.
 func TestFlusher(t *testing.T) {
 	h := newLeader(t, syncedSettings())

@@ -204,6 +204,13 @@ func (p *Partition) HighWatermarkCaughtUp() bool {
 	return p.offsets.highWatermark.Load() >= p.offsets.epochStart.Load()
 }
 
+// AwaitsRecoverySync reports whether this leader still has to sync the log that it has recovered
+// after a crash. Until then its high watermark comes from a checkpoint, and may be below
+// acknowledged records. A caller asks before it reads, so that false applies to the result.
+func (p *Partition) AwaitsRecoverySync() bool {
+	return p.hasUnsyncedRecovery.Load() && !p.HighWatermarkCaughtUp()
+}
+
 // Check validates a client's current leader epoch (W-46), where NoEpoch is always valid. With
 // leaderOnly, it then returns NOT_LEADER_OR_FOLLOWER unless this replica is the leader. A suspended
 // leader returns that code in any case.
