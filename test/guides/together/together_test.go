@@ -130,6 +130,9 @@ func run(c *livedin.Cluster, line string) (livedin.Result, error) {
 
 var whiteSpace = regexp.MustCompile(`\s+`)
 
+// randomID matches a JSON field with the ID of a topic, in which any short text can occur, such as "__".
+var randomID = regexp.MustCompile(`"id": "[\w-]{22}"`)
+
 func checkView(t *testing.T, c *livedin.Cluster, v view) {
 	expect := func(line, pattern string, normalize func(string) string) {
 		eventually(t, "moldau "+line, func() error {
@@ -139,7 +142,8 @@ func checkView(t *testing.T, c *livedin.Cluster, v view) {
 			}
 			output := normalize(r.Stdout + r.Stderr)
 			isRight := r.Code == v.code && regexp.MustCompile(pattern).MatchString(output)
-			showsHidden := v.hides != "" && regexp.MustCompile(v.hides).MatchString(r.Stdout)
+			withoutIDs := randomID.ReplaceAllString(r.Stdout, "")
+			showsHidden := v.hides != "" && regexp.MustCompile(v.hides).MatchString(withoutIDs)
 			if err == nil && (!isRight || showsHidden) {
 				return fmt.Errorf("want exit code %d with %q and without %q, got %v", v.code, pattern, v.hides, r)
 			}
