@@ -29,6 +29,7 @@ const (
 	unsupportedCompression = 76
 	fencedLeaderEpoch      = 74
 	unknownLeaderEpoch     = 75
+	offsetNotAvailable     = 78
 )
 
 // batch describes a v2 record batch. The zero values describe a non-idempotent producer.

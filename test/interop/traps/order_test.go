@@ -209,8 +209,9 @@ func TestX12OneEpochHasOneLeader(t *testing.T) {
 	})
 }
 
-// listOffset looks up a timestamp, or a special value such as -1 (latest), in partition 0.
-func listOffset(c *client, topic string, timestamp int64) kmsg.ListOffsetsResponseTopicPartition {
+// listOffset looks up a timestamp, or a special value such as -1 (latest), in partition 0. Like a
+// client, it retries while the end offset is unknown after a restart.
+func listOffset(c *client, topic string, timestamp int64) (p kmsg.ListOffsetsResponseTopicPartition) {
 	c.t.Helper()
 	part := kmsg.NewListOffsetsRequestTopicPartition()
 	part.Timestamp, part.CurrentLeaderEpoch = timestamp, -1
@@ -219,7 +220,14 @@ func listOffset(c *client, topic string, timestamp int64) kmsg.ListOffsetsRespon
 	req.Topics = []kmsg.ListOffsetsRequestTopic{
 		{Topic: topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{part}},
 	}
-	return roundTrip[*kmsg.ListOffsetsResponse](c, 8, req).Topics[0].Partitions[0]
+	eventually(c.t, responseTimeout, func() string {
+		p = roundTrip[*kmsg.ListOffsetsResponse](c, 8, req).Topics[0].Partitions[0]
+		if p.ErrorCode == offsetNotAvailable {
+			return "the offset is not available"
+		}
+		return ""
+	})
+	return p
 }
 
 // offsetForLeaderEpoch returns the end offset of a leader epoch in partition 0.
