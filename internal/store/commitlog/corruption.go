@@ -298,7 +298,7 @@ func findBatch(sc *scanner, file io.ReaderAt, from, end int64, validator batchVa
 
 // markCorrupt ends the readable log at byte at of segment i without modifying the segment files. It
 // syncs them and writes the corruption marker file, so that no later recovery mistakes the
-// corruption for a torn write.
+// corruption for a torn write. It also syncs the earlier segments, which no flush will do.
 func (r *recoverer) markCorrupt(i int, at int64, hasLaterBatches bool) error {
 	l, s := r.log, r.segs[i]
 	corruption := &Corruption{
@@ -311,8 +311,11 @@ func (r *recoverer) markCorrupt(i int, at int64, hasLaterBatches bool) error {
 	for _, later := range r.segs[i+1:] {
 		corruption.HasLaterBatches = corruption.HasLaterBatches || later.size > 0
 	}
-	for _, s := range r.segs[i:] {
-		if err := s.file.Sync(); err != nil {
+	for j, s := range r.segs {
+		if j < i && s.next <= r.recoveryPoint {
+			continue
+		}
+		if err := l.syncSegment(s, false /* sealed */); err != nil {
 			return err
 		}
 	}

@@ -184,6 +184,9 @@ func (h *harness) checkCorrupt(t *testing.T, n int) {
 	if _, err := l.Flush(); err != nil || l.RecoveryPoint() != h.checkpointedRecoveryPoint {
 		t.Errorf("flush: %v, recovery point %d, want %d", err, l.RecoveryPoint(), h.checkpointedRecoveryPoint)
 	}
+	if l.Durable() != end { // the high watermark of a durable topic stops there
+		t.Errorf("the log is durable up to offset %d, want %d", l.Durable(), end)
+	}
 	var got []byte
 	for at := l.Start(); at < end; {
 		r, err := l.Read(at, 1<<20, end, true)
@@ -229,6 +232,35 @@ func TestCorruptionMarkerPersists(t *testing.T) {
 	}
 	if err := errors.Join(w.check(seeded(1)), w.reopen(nil)); err != nil {
 		t.Error(err)
+	}
+}
+
+// Consumers see the records before the corruption, so those must survive a power loss.
+func TestRecordsBeforeCorruptionAreSynced(t *testing.T) {
+	config := DefaultConfig()
+	config.SegmentBytes = 1000
+	w := newHarness(config)
+	w.opt.RequireComplete, w.opt.ShutdownKind = true, ShutdownKilled
+	if err := w.openLog(false); err != nil {
+		t.Fatal(err)
+	}
+	for range 4 { // one segment each
+		if _, err := w.log.Append(batch(t, 1, 1000, 600), 0); err != nil {
+			t.Fatal(err)
+		}
+	}
+	w.log.Discard()
+	editFile(t, w.fs, "00000000000000000002.log", func(b []byte) []byte { b[200] ^= 1; return b })
+	for _, shutdown := range []ShutdownKind{ShutdownKilled, ShutdownRebooted} {
+		w.opt.ShutdownKind = shutdown
+		if err := w.openLog(false); err != nil {
+			t.Fatal(err)
+		}
+		if w.log.Corruption() == nil || w.log.End() != 2 || w.log.Durable() != 2 {
+			t.Fatalf("shutdown kind %d: the log ends at %d and is durable up to %d, want 2; corruption: %v",
+				shutdown, w.log.End(), w.log.Durable(), w.log.Corruption())
+		}
+		w.fs = w.fs.Crash(memfs.None, 0)
 	}
 }
 

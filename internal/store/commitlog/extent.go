@@ -38,6 +38,9 @@ type Tail struct {
 // Durable returns the offset below which all records survive a power loss, because they are flushed or
 // MarkDurable was called for them. It may be called from any goroutine.
 func (l *Log) Durable() moldau.Offset {
+	if l.corruption != nil {
+		return l.End() // recovery has synced the log, but keeps its recovery point
+	}
 	flushed, v := l.RecoveryPoint(), l.view.Load()
 	return max(flushed, moldau.Offset(v.segs[v.find(flushed)].durableNext.Load())) // later ones need a flush
 }

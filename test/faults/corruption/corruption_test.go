@@ -125,8 +125,8 @@ func TestCorruptionAfterKill(t *testing.T) {
 				t.Fatal(err)
 			}
 			b.Restart(t)
-			if got, err := readBatches(t, b.Address, topic,
-				10*batches); !slices.Equal(got[:3], []int{0, 1, 2}) || !errors.Is(err, kerr.KafkaStorageError) {
+			got, err := readBatches(t, b.Address, topic, 10*batches)
+			if len(got) < 3 || !slices.Equal(got[:3], []int{0, 1, 2}) || !errors.Is(err, kerr.KafkaStorageError) {
 				t.Errorf("the corrupt log serves batches %v, then %v", got, err)
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
