@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/test/support/subject"
@@ -119,11 +118,7 @@ func readLatestValues(t *testing.T, address, topic string) (last map[string]int,
 		t.Fatal(err)
 	}
 	defer client.Close()
-	ends, err := kadm.NewClient(client).ListEndOffsets(ctx, topic)
-	if err != nil {
-		t.Fatal(err)
-	}
-	last, end = map[string]int{}, ends[topic][0].Offset
+	last, end = map[string]int{}, subject.EndOffsets(t, client, topic)[topic][0].Offset
 	for at := int64(0); at < end; {
 		fetches := client.PollFetches(ctx)
 		if err := fetches.Err(); err != nil {

@@ -195,10 +195,7 @@ func recordFullRead(t *testing.T, h *history.History, address, topic string) {
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	ends, err := kadm.NewClient(client).ListEndOffsets(ctx, topic)
-	if err != nil {
-		t.Fatal(err)
-	}
+	ends := subject.EndOffsets(t, client, topic)
 	remaining, reader := int64(0), fmt.Sprint("reader-", history.Now())
 	ends.Each(func(end kadm.ListedOffset) { remaining += end.Offset })
 	for remaining > 0 {

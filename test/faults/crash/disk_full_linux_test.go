@@ -75,10 +75,9 @@ func offsetRange(t *testing.T, address, topic string) (start, end int64) {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	admin := kadm.NewClient(client)
-	starts, err1 := admin.ListStartOffsets(t.Context(), topic)
-	endOffsets, err2 := admin.ListEndOffsets(t.Context(), topic)
-	if err := errors.Join(err1, err2, starts.Error(), endOffsets.Error()); err != nil {
+	endOffsets := subject.EndOffsets(t, client, topic)
+	starts, err := kadm.NewClient(client).ListStartOffsets(t.Context(), topic)
+	if err := errors.Join(err, starts.Error()); err != nil {
 		t.Fatal(err)
 	}
 	s, _ := starts.Lookup(topic, 0)

@@ -27,7 +27,8 @@ func TestFailedWritesLeaveThePageCache(t *testing.T) {
 	volume := subject.MountVolume(t, 128)
 	dir := filepath.Join(mountThinDisk(t, volume), "data")
 	b := subject.Start(t, dir)
-	topic := subject.CreateTopic(t, b.Address, partitions, "flush.ms=2000")
+	// The writes must be acknowledged before their writeback fails.
+	topic := subject.CreateTopic(t, b.Address, partitions, "flush.messages=1000000", "flush.ms=2000")
 	client, err := kgo.NewClient(kgo.SeedBrokers(b.Address), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.RecordDeliveryTimeout(10*time.Second))
 	if err != nil {

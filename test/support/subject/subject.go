@@ -438,6 +438,17 @@ func CreateTopic(t testing.TB, address string, partitions int32, config ...strin
 	}
 }
 
+// EndOffsets returns the end offsets of a topic. Like a client, it asks again while a restarted broker
+// answers OFFSET_NOT_AVAILABLE.
+func EndOffsets(t testing.TB, client *kgo.Client, topic string) (ends kadm.ListedOffsets) {
+	t.Helper()
+	poll.Every(10*time.Millisecond).UntilNoError(t, topic+" has end offsets", func() (err error) {
+		ends, err = kadm.NewClient(client).ListEndOffsets(t.Context(), topic)
+		return errors.Join(err, ends.Error())
+	})
+	return ends
+}
+
 // AwaitMarkers waits until no transaction is open in the topics. The coordinator acknowledges a commit
 // before it writes the markers, so the last stable offsets may not yet cover a committed transaction.
 func AwaitMarkers(t testing.TB, client *kgo.Client, topics ...string) {
