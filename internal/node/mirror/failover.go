@@ -160,8 +160,12 @@ func (t *task) restoreSnapshot(
 		return err
 	}
 	im := t.opt.Image()
-	all := namesOf(slices.Collect(im.MirrorTopics(t.mirror.Name)))
-	if damage := failover.Check(im, t.mirror.Name, all, failover.Positions(copies)); damage != nil {
+	finishing := namesOf(truncated)
+	isLeftOut := func(topic *metadata.Topic) bool {
+		return topic.Mirror.FailedOverToSnapshot() && !slices.Contains(finishing, topic.Name)
+	}
+	included := namesOf(slices.DeleteFunc(slices.Collect(im.MirrorTopics(t.mirror.Name)), isLeftOut))
+	if damage := failover.Check(im, t.mirror.Name, included, failover.Positions(copies)); damage != nil {
 		if err := t.reportDamage(ctx, damage); err != nil {
 			return err
 		}

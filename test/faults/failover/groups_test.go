@@ -39,11 +39,14 @@ func TestQueue(t *testing.T) {
 
 // startAhead returns clusters whose topic orders ends at 10 in the snapshot, and at 20 in both logs. The group
 // billing is at 5 in the snapshot, and at 15 in both clusters. The group idle is at 0.
-func startAhead(t *testing.T, nodes int) (source, standby cluster) {
+func startAhead(t *testing.T, nodes int, emptyTopics ...string) (source, standby cluster) {
 	t.Helper()
 	source = startCluster(t, nodes, nil)
 	standby = startCluster(t, nodes, source, "prod")
 	source.run(t, "topic", "create", "orders", "-c", "cleanup.policy=compact")
+	for _, topic := range emptyTopics {
+		source.run(t, "topic", "create", topic)
+	}
 	writeWithNewProducers(t, source)
 	source.commit(t, "billing", "orders", 5)
 	source.commit(t, "idle", "orders", 0)
@@ -140,4 +143,18 @@ func TestFailoverCanGiveUpAGroup(t *testing.T) {
 	blockFailover(t, standby)
 	standby.awaitOutput(t, "mirror failover prod --yes --allow-inconsistent", `(?s)1 of 1 topic promoted.*not consistent.*billing`)
 	standby.write(t, "orders", 1)
+}
+
+// A transaction may span both topics, and only one of them becomes writable.
+func TestFailoverThatLeavesOutATopicIsNotConsistent(t *testing.T) {
+	skipUnlessFull(t)
+	t.Parallel()
+	source, standby := startAhead(t, 1, "payments")
+	source.kill()
+	blockFailover(t, standby)
+	output := standby.run(t, "mirror", "failover", "prod", "payments", "--yes", "--allow-inconsistent")
+	if !strings.Contains(output, `not consistent: it leaves out the topic "orders"`) {
+		t.Errorf("the failover printed: %s", output)
+	}
+	standby.write(t, "payments", 1)
 }
