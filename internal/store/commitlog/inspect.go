@@ -89,6 +89,7 @@ func (in *Inspector) checkWithLookahead(validator batchValidator) (record.Batch,
 		return b, nil
 	}
 	base := b.BaseOffset()
+	endWithoutJump := validator.next + b.LastOffset() + 1 - base
 	epoch := b.LeaderEpoch()
 	at := sc.pos
 	size := b.Size()
@@ -100,6 +101,9 @@ func (in *Inspector) checkWithLookahead(validator batchValidator) (record.Batch,
 		case nextHeader.BaseOffset() < base:
 			return nil, invalidBatchError{fmt.Sprintf("offset %d is above offset %d of the next batch",
 				base, nextHeader.BaseOffset())}
+		case base > validator.next && nextHeader.BaseOffset() == endWithoutJump:
+			return nil, invalidBatchError{fmt.Sprintf("offset %d should be %d, to fit between its neighbors",
+				base, validator.next)}
 		case validator.epoch >= 0 && nextHeader.LeaderEpoch() >= 0 && nextHeader.LeaderEpoch() < epoch:
 			return nil, invalidBatchError{fmt.Sprintf("leader epoch %d is above epoch %d of the next batch",
 				epoch, nextHeader.LeaderEpoch())}

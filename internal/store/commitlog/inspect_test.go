@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/proto/record"
@@ -41,6 +42,39 @@ func TestFailedReadIsNotCorruption(t *testing.T) {
 	_, _, err := in.Segment(failing, int64(len(file)), 0, 0, onValid, onCorrupt)
 	if valid != 1 || !errors.Is(err, syscall.EIO) {
 		t.Errorf("got %d valid batches and %v, want 1 and the error of the read", valid, err)
+	}
+}
+
+// A repair must remove the batch whose offset has changed, or its records would keep wrong offsets.
+func TestInspectorFindsTheBatchWithTheWrongOffset(t *testing.T) {
+	for _, c := range []struct {
+		name  string
+		bases []moldau.Offset // of batches with ten records
+		valid []int           // indexes into bases
+	}{
+		{name: "raised by one", bases: []moldau.Offset{0, 11, 20}, valid: []int{0, 2}},
+		{name: "raised by a batch", bases: []moldau.Offset{0, 20, 20}, valid: []int{0, 2}},
+		{name: "raised beyond the next", bases: []moldau.Offset{0, 74, 20}, valid: []int{0, 2}},
+		{name: "lowered after a gap", bases: []moldau.Offset{0, 30, 32}, valid: []int{0, 1}},
+		{name: "only a gap", bases: []moldau.Offset{0, 11, 21}, valid: []int{0, 1, 2}},
+	} {
+		var file []byte
+		for _, base := range c.bases {
+			b := batch(t, 10, 1000, 10)
+			b.SetBaseOffset(base)
+			file = append(file, b...)
+		}
+		var got []int
+		onValid := func(pos int64, b record.Batch) error {
+			got = append(got, int(pos)/b.Size())
+			return nil
+		}
+		var in Inspector
+		_, _, err := in.Segment(bytes.NewReader(file), int64(len(file)), 0, 0, onValid,
+			func(CorruptRange) error { return nil })
+		if err != nil || !slices.Equal(got, c.valid) {
+			t.Errorf("%s: the valid batches are %v, want %v (%v)", c.name, got, c.valid, err)
+		}
 	}
 }
 
