@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"golang.org/x/text/encoding"
+	"golang.org/x/text/encoding/charmap"
 	"golang.org/x/text/encoding/unicode"
 )
 
@@ -15,10 +17,14 @@ var attributeNames = map[string]string{
 	"2.5.4.10": "O", "2.5.4.11": "OU", "0.9.2342.19200300.100.1.1": "UID", "0.9.2342.19200300.100.1.25": "DC",
 }
 
-// stringTags are the types of values that Java writes as text.
-var stringTags = []int{
-	asn1.TagPrintableString, asn1.TagUTF8String, asn1.TagIA5String, asn1.TagT61String, asn1.TagGeneralString,
-	asn1.TagBMPString,
+// stringEncodings has the tags of the values that Java writes as text, and how it decodes them.
+var stringEncodings = map[byte]encoding.Encoding{
+	asn1.TagUTF8String:      unicode.UTF8,
+	asn1.TagBMPString:       unicode.UTF16(unicode.BigEndian, unicode.IgnoreBOM),
+	asn1.TagPrintableString: charmap.ISO8859_1,
+	asn1.TagIA5String:       charmap.ISO8859_1,
+	asn1.TagT61String:       charmap.ISO8859_1,
+	asn1.TagGeneralString:   charmap.ISO8859_1,
 }
 
 // attributeSET is a relative distinguished name. Its name must end in SET, which makes
@@ -44,10 +50,8 @@ func distinguishedName(der []byte) string {
 			if !known {
 				keyword = a.Type.String()
 			}
-			// Java 17 reads every type of string as UTF-8, even those with another encoding.
-			text, err := unicode.UTF8.NewDecoder().Bytes(a.Value.Bytes)
-			if known && err == nil && slices.Contains(stringTags, int(a.Value.FullBytes[0] /* the tag */)) {
-				attributes = append(attributes, keyword+"="+escapeAttribute(string(text)))
+			if text, isText := decodeString(a.Value); known && isText {
+				attributes = append(attributes, keyword+"="+escapeAttribute(text))
 			} else {
 				attributes = append(attributes, fmt.Sprintf("%s=#%x", keyword, a.Value.FullBytes))
 			}
@@ -55,6 +59,15 @@ func distinguishedName(der []byte) string {
 		parts = append(parts, strings.Join(attributes, "+"))
 	}
 	return strings.Join(parts, ",")
+}
+
+func decodeString(value asn1.RawValue) (text string, ok bool) {
+	charset, isString := stringEncodings[value.FullBytes[0] /* the tag */]
+	if !isString {
+		return "", false
+	}
+	text, err := charset.NewDecoder().String(string(value.Bytes))
+	return text, err == nil
 }
 
 // escapeAttribute escapes the special characters of a value, and its leading and trailing spaces.

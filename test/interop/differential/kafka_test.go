@@ -79,8 +79,8 @@ func startKafka(t *testing.T) *jvm {
 	if err := startJVM(); err != nil {
 		t.Fatal(err)
 	}
-	if version := running.judge(t, "Judge", map[string]string{}).Outcome; version != "17" {
-		peers.SkipOrFail(t, fmt.Errorf("the documented differences are those on Java 17, but this is Java %s", version))
+	if version := running.judge(t, "Judge", map[string]string{}).Outcome; version != "25" {
+		peers.SkipOrFail(t, fmt.Errorf("the documented differences are those on Java 25, but this is Java %s", version))
 	}
 	return running
 }

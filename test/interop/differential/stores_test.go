@@ -50,13 +50,13 @@ func TestKeyStores(t *testing.T) {
 	}
 	const (
 		cipher  = "A store with RC4, or with a MAC other than SHA-1, SHA-256 and SHA-512"
-		keyForm = "A PEM key in PKCS#1 or SEC 1 form, or encrypted with PBES2"
+		keyForm = "A PEM key in PKCS#1 or SEC 1 form, or encrypted with scrypt"
 	)
 	cases := []tlsCase{
 		{name: "3DES key", settings: inline("3des.key", "secret")},
 		{name: "RC2 key", settings: inline("rc2.key", "secret")},
 		{name: "wrong key password", settings: inline("3des.key", "wrong"), want: noStart, reason: "ssl.key.password"},
-		{name: "PBES2 key", settings: inline("pbes2.key", "secret"), want: noStart, difference: keyForm},
+		{name: "PBES2 key", settings: inline("pbes2.key", "secret")},
 		{name: "scrypt key", settings: inline("scrypt.key", "secret"), want: noStart, difference: keyForm},
 		{name: "PKCS#1 key", settings: inline("pkcs1.key", ""), want: noStart, difference: keyForm},
 		{

@@ -6,6 +6,7 @@ public class Names {
     public static void main(String[] args) {
         for (var name : new String[] {
             "CN=alice",
+            "CN=#1e0c004a00fc007200670065006e, O=#14044bf66c6e", // a BMPString and a TeletexString
             "CN=writeuser, OU=Unknown, O=Unknown, L=Unknown, ST=Unknown, C=Unknown",
             "C=DE, O=Example, CN=reversed",
             "CN=a, OU=one, OU=two, DC=example, DC=com",
