@@ -25,7 +25,7 @@ const (
 	producerPartitions = 3 // one for each node
 	writeInterval      = 20 * time.Millisecond
 
-	confluentKafkaPackage = "confluent-kafka==2.16.2" // contains librdkafka
+	confluentKafkaPackage = "confluent-kafka==2.17.0" // contains librdkafka
 )
 
 // producers are the producers of one library with the same settings. Each writes a record every

@@ -84,7 +84,9 @@ func startCopier(t *testing.T, framework string, brokers []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	command := exec.Command(peers.Python(t, "testdata/requirements.txt"), script, framework, strings.Join(brokers, ","))
+	base := peers.Conda(t, "python=3.12", "python") // Bytewax has no build for a later one
+	python := peers.PythonFrom(t, base, "testdata/requirements.txt")
+	command := exec.Command(python, script, framework, strings.Join(brokers, ","))
 	command.Dir = t.TempDir()
 	command.Stderr = t.Output()
 	copier, err := process.Start(command)

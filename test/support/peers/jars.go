@@ -2,7 +2,7 @@
 // implementation, the Java client, and the command-line tools.
 //
 // The jars are fetched once from Maven Central with mvn, into the user's cache directory (or
-// $MOLDAU_CACHE). Nothing else is installed. On a machine without java (17 or later) or mvn, the
+// $MOLDAU_CACHE). Nothing else is installed. On a machine without java (25 or later) or mvn, the
 // tests that need them are skipped with a prominent message. With CI=true they fail instead.
 package peers
 
@@ -80,7 +80,7 @@ func EnsureCached(dir string, fill func(dir string) error) (string, error) {
 func CheckPrerequisites() error {
 	for _, p := range []string{"java", "mvn"} {
 		if _, err := exec.LookPath(p); err != nil {
-			return fmt.Errorf("%s not found: Apache Kafka needs java (17 or later) and mvn", p)
+			return fmt.Errorf("%s not found: Apache Kafka needs java (25 or later) and mvn", p)
 		}
 	}
 	return nil

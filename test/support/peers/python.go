@@ -19,6 +19,12 @@ func Python(t testing.TB, requirements string, pipFlags ...string) string {
 	if err != nil {
 		SkipOrFail(t, fmt.Errorf("python3 not found: the Python clients need it"))
 	}
+	return PythonFrom(t, base, requirements, pipFlags...)
+}
+
+// PythonFrom is like [Python], but creates the environment from the interpreter base.
+func PythonFrom(t testing.TB, base, requirements string, pipFlags ...string) string {
+	t.Helper()
 	path, err := filepath.Abs(requirements)
 	if err != nil {
 		t.Fatal(err)
