@@ -178,6 +178,7 @@ func (c *testCluster) disturbRegistry(round int, victim ident.BrokerID) {
 }
 
 // A controller that was cut off does not know at once that another has replaced it.
+// Its reads must not return stale state (etcd 7331, etcd 20418).
 func TestDeposedControllerDeniesNoSchema(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, withRegistry)
