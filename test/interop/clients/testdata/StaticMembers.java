@@ -4,6 +4,7 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import org.apache.kafka.clients.consumer.CommitFailedException;
 import org.apache.kafka.clients.consumer.ConsumerRebalanceListener;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.common.KafkaException;
@@ -47,6 +48,8 @@ public class StaticMembers {
             c.poll(Duration.ofMillis(100));
             c.commitSync();
             return false;
+        } catch (CommitFailedException e) {
+            return false; // the heartbeat thread was fenced first, which the next poll reports
         } catch (KafkaException e) {
             System.out.println(who + " failed with " + e.getClass().getSimpleName());
             return true;
