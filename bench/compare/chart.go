@@ -13,7 +13,7 @@ import (
 // Chart layout, in pixels.
 const (
 	chartWidth  = 760
-	chartHeader = 58
+	chartHeader = 76
 	chartRow    = 46
 	labelWidth  = 190
 	barWidthMax = 430
@@ -21,7 +21,7 @@ const (
 
 // chart draws the resource usage of Moldau and Kafka as an SVG bar chart: broker CPU for each
 // workload for which Kafka was warm, and peak memory. Each pair of bars is scaled to its larger value.
-func (r *result) chart() ([]byte, error) {
+func (r *result) chart(syncing subject.Syncing) ([]byte, error) {
 	var bars strings.Builder
 	y := chartHeader
 	// A row is one metric of one workload, with a median for each broker; 0 means not measured. The
@@ -49,8 +49,9 @@ func (r *result) chart() ([]byte, error) {
 <rect width="100%%" height="100%%" fill="#ffffff"/>
 <text x="16" y="24" font-size="15" font-weight="bold">Broker CPU and memory (lower is better)</text>
 <text x="16" y="42" fill="#57606a">%d CPUs, %s, Kafka's heap %s, medians of %d</text>
+<text x="16" y="60" fill="#57606a">%s</text>
 %s</svg>
-`, chartWidth, y+6, r.CPUs, r.Platform, html.EscapeString(r.Heap), r.Reps, bars.String()), nil
+`, chartWidth, y+6, r.CPUs, r.Platform, html.EscapeString(r.Heap), r.Reps, syncing.Label(), bars.String()), nil
 }
 
 func labelOf(name string) string {

@@ -60,7 +60,7 @@ func Run(args []string, stdout, stderr io.Writer) int {
 	r, err := measure(ctx, o, stderr)
 	code = o.PrintResult(r, err, stdout, stderr)
 	if err == nil && o.chartPath != "" {
-		if err := writeChart(r, o.chartPath); err != nil {
+		if err := writeChart(r, o); err != nil {
 			fmt.Fprintln(stderr, "compare: write chart:", err)
 			return 1
 		}
@@ -68,12 +68,12 @@ func Run(args []string, stdout, stderr io.Writer) int {
 	return code
 }
 
-func writeChart(r *result, path string) error {
-	svg, err := r.chart()
+func writeChart(r *result, o *options) error {
+	svg, err := r.chart(o.Sync)
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(path, svg, 0o644)
+	return os.WriteFile(o.chartPath, svg, 0o644)
 }
 
 // parse returns nil and an exit code if there is nothing to run.

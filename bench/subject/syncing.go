@@ -40,9 +40,12 @@ func (s *Syncing) Set(text string) error {
 
 func (s *Syncing) String() string { return string(*s) }
 
+// Label returns a sentence that says who syncs.
+func (s Syncing) Label() string { return syncingLabels[s] }
+
 func (s Syncing) writeLabel(out io.Writer) {
 	if s != "" {
-		fmt.Fprintln(out, syncingLabels[s])
+		fmt.Fprintln(out, s.Label())
 	}
 }
 
