@@ -10,7 +10,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"maps"
 	"os"
 	"os/signal"
 	"slices"
@@ -48,7 +47,6 @@ var workloads = []struct {
 	{"waiters", "rate of 50 clients that each wait for a small record, on six partitions", (*benchmark).waiters},
 	{"company", "CPU, memory and disk writes for 50 topics, 50 producers, 100 groups and 300 records a second",
 		(*benchmark).smallCompany},
-	{"synced", "produce latency with flush.messages=1, beside 300 slow partitions", (*benchmark).syncedLatency},
 	{"clients", "write stall of Java, librdkafka and franz-go after kill -9, with default and recommended settings",
 		(*benchmark).clients},
 	{"failover", "longest write stall of a tuned client after kill -9 of a broker and of the active controller",
@@ -109,7 +107,7 @@ func Run(args []string, stdout, stderr io.Writer) int {
 	b.IntVar(&b.partitions, "partitions", 30_000, "partitions of the partitions workload")
 	b.DurationVar(&b.warmup, "warmup", subject.DefaultWarmupLimit, subject.WarmupUsage)
 	b.StringVar(&b.baseline, "baseline", "", "path of another Moldau binary, to compare with")
-	b.DurationVar(&b.idle, "idle", 40*time.Second, "period in which the idle, company and synced workloads measure")
+	b.DurationVar(&b.idle, "idle", 40*time.Second, "period in which the idle and company workloads measure")
 	valid := func() bool {
 		unknown := func(name string) bool { return !slices.Contains(names, name) }
 		positive := min(b.mib, b.partitions) >= 1 && b.idle > 0
@@ -216,20 +214,12 @@ func (b *benchmark) stopAllButMoldau() (found *subject.Cluster) {
 
 // createTopic creates a topic with a new name and waits until all its replicas are in sync.
 func (b *benchmark) createTopic(ctx context.Context, c *subject.Cluster, partitions int) (string, error) {
-	return b.createTopicWith(ctx, c, partitions, nil /* extra */)
-}
-
-// createTopicWith is createTopic with extra configs.
-func (b *benchmark) createTopicWith(
-	ctx context.Context, c *subject.Cluster, partitions int, extra map[string]string,
-) (string, error) {
 	b.topics++
 	name := fmt.Sprint("bench-", b.topics)
 	if err := c.AwaitInSync(ctx); err != nil {
 		return "", err
 	}
 	config := map[string]string{"retention.ms": "-1", "file.delete.delay.ms": "0"}
-	maps.Copy(config, extra)
 	if err := c.Nodes[0].Endpoint.CreateTopic(ctx, name, partitions, config); err != nil {
 		return "", err
 	}

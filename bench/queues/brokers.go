@@ -19,7 +19,7 @@ import (
 // broker is a running broker or cluster under test.
 type broker struct {
 	name      string
-	protocol  string // for the clients' -protocol flag: kafka, amqp091 or amqp10
+	protocol  string // for the clients' -protocol flag: kafka or amqp091
 	address   string
 	processes []*subject.Process // whose CPU time and memory count
 	stop      func()
@@ -36,7 +36,7 @@ func (b *broker) cpuTime() (total time.Duration, _ error) {
 	return total, nil
 }
 
-// createQueue creates the topic of a queue. The AMQP clients create their queues themselves.
+// createQueue creates the topic of a queue. The AMQP client creates its queue itself.
 func (b *broker) createQueue(ctx context.Context, name string, partitions int, config map[string]string) error {
 	if b.protocol != kafka {
 		return nil

@@ -31,7 +31,6 @@ Examples:
   go run ./bench tier -quick
   go run ./bench tier -workloads replace -mib 4096
   go run ./bench tier -server seaweedfs -workloads read -o json
-  go run ./bench tier -workloads backup -latency 20ms -baseline /tmp/older/moldau
 
 Workloads:
 `
@@ -45,7 +44,6 @@ var workloads = []struct {
 	{"compress", "size and read rate of singly sent JSON events, against no compression", (*benchmark).compress},
 	{"produce", "produce p99 while segments are uploaded, against a topic that is not tiered", (*benchmark).produce},
 	{"replace", "time to refill an emptied broker with 95% of its data tiered, against none", (*benchmark).replace},
-	{"backup", "an unchanged backup of 500 segments to the bucket, against -baseline", (*benchmark).backup},
 }
 
 // nodeSettings shorten the intervals for which the benchmark would otherwise wait between its
@@ -63,7 +61,6 @@ type benchmark struct {
 	mib, readMiB      int
 	events            int
 	storeDir          string
-	baseline          string // another Moldau binary
 	dir               string // for the files of this run
 	idleStore         bool
 	latency, duration time.Duration
@@ -91,7 +88,6 @@ func Run(args []string, stdout, stderr io.Writer) int {
 	b.IntVar(&b.events, "events", 1_000_000, "number of events in the compress workload")
 	b.StringVar(&b.storeDir, "store-dir", "",
 		"directory for the S3 server's data, such as /dev/shm; by default it shares the brokers' disk")
-	b.StringVar(&b.baseline, "baseline", "", "Moldau binary with which the backup workload compares this build")
 	b.BoolVar(&b.idleStore, "idle-store", runtime.GOOS == "linux",
 		"run the S3 server only on idle cores, since in production it has its own (needs chrt)")
 	b.DurationVar(&b.latency, "latency", 30*time.Millisecond, "delay that is added to each request to the S3 server")

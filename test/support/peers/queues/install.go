@@ -21,15 +21,10 @@ func install(broker string) (string, error) {
 }
 
 func installRabbit(dir string) error {
-	return runIn(dir, "micromamba", "create", "-y", "-p", filepath.Join(dir, "env"), "-c", "conda-forge",
+	command := exec.Command("micromamba", "create", "-y", "-p", filepath.Join(dir, "env"), "-c", "conda-forge",
 		"rabbitmq-server="+rabbitVersion)
-}
-
-func runIn(dir, program string, args ...string) error {
-	command := exec.Command(program, args...)
-	command.Dir = dir
 	if out, err := command.CombinedOutput(); err != nil {
-		return fmt.Errorf("%s: %w\n%s", program, err, out)
+		return fmt.Errorf("micromamba: %w\n%s", err, out)
 	}
 	return nil
 }
