@@ -100,8 +100,8 @@ lint: $(GOLANGCI) ## run golangci-lint and the repository checks in internal/lin
 	$(TEST) ./internal/lint
 	for module in . test iceberg; do $(GO) -C $$module mod tidy -diff || exit 1; done
 
-lint-scripts: bin/linters/installed ## lint the new Python, JavaScript and shell files (needs Python, npm and shellcheck)
-	PATH="$(CURDIR)/bin/linters/bin:$(CURDIR)/bin/linters/node_modules/.bin:$$PATH" .ci/lint-scripts
+lint-scripts: bin/linters/installed bin/tools ## lint the new Python, JavaScript and shell files (needs Python, npm and micromamba)
+	PATH="$(CURDIR)/bin/linters/bin:$(CURDIR)/bin/linters/node_modules/.bin:$(CURDIR)/bin/tools/bin:$$PATH" .ci/lint-scripts
 
 bin/linters/installed: Makefile
 	python3 -m venv --clear bin/linters
@@ -225,10 +225,10 @@ bench-streams: ## benchmark the streams library against Kafka Streams and Flink 
 
 fuzz: ## run each fuzz target for FUZZTIME (make fuzz FUZZTIME=30s)
 	@grep -rnoE --include='*_test.go' '^func Fuzz[A-Za-z0-9_]+' . | sed -E 's|^(\./.*)/[^/]+:[0-9]+:func (.*)|\1 \2|' | sort | \
-	while read -r pkg target; do \
+	{ status=0; while read -r pkg target; do \
 		echo "== $$target in $$pkg, $(FUZZTIME)"; \
-		(cd "$$pkg" && $(GO) test -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) .) || exit 1; \
-	done
+		(cd "$$pkg" && $(GO) test -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) .) || status=1; \
+	done; exit $$status; }
 
 soak: ## run the randomized tests at full length, and each property test on SOAK_CHECKS new cases
 	@MOLDAU_TEST_SOAK=1 $(TEST_ALL) -count=1 -timeout 0
