@@ -170,8 +170,8 @@ func (c *testCluster) launch(id ident.BrokerID) {
 	if err != nil || n.IsUp() {
 		c.t.Fatalf("node %d is running or has an invalid configuration: %v", id, err)
 	}
-	store := n.store
-	n.Launch(c.net.NewProcess(n.host), func(ctx context.Context, e env.Env, l *slog.Logger, ready func(*Broker)) error {
+	network, store := connectStore(c.net.NewProcess(n.host), n.store)
+	n.Launch(network, func(ctx context.Context, e env.Env, l *slog.Logger, ready func(*Broker)) error {
 		opt := Options{
 			Env:           e,
 			Logger:        l,
