@@ -210,6 +210,7 @@ bench: ## benchmark Moldau against Apache Kafka and the hardware limit
 	$(GO) run ./bench postgres $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench cluster $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench cluster -sync moldau -workloads produce,e2e,waiters $(filter -quick,$(BENCHFLAGS))
+	$(GO) run ./bench writes -kafka $(if $(filter -quick,$(BENCHFLAGS)),-rounds 1 -warmup 1s)
 	$(GO) run ./bench sustained $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench sustained -nodes 3 -rate 20 $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench tier $(filter -quick,$(BENCHFLAGS))

@@ -20,6 +20,7 @@ import (
 	"github.com/moldau/moldau/bench/streams"
 	"github.com/moldau/moldau/bench/sustained"
 	"github.com/moldau/moldau/bench/tier"
+	"github.com/moldau/moldau/bench/writes"
 )
 
 type benchmark struct {
@@ -39,6 +40,11 @@ func benchmarks() []benchmark {
 			name:    "cluster",
 			summary: "replication and failover on three nodes, against Apache Kafka",
 			run:     cluster.Run,
+		},
+		{
+			name:    "writes",
+			summary: "synced writes of several builds and Apache Kafka, with the intervals of their ratios",
+			run:     writes.Run,
 		},
 		{
 			name:    "distance",

@@ -133,7 +133,7 @@ func (b *benchmark) measureClients(ctx context.Context, c *subject.Cluster, f fa
 		}
 		fmt.Fprintf(b.progress, "%s on %s: %s stalls for %.2f s\n", f.name, c.Name, client.name, seconds)
 	}
-	return errors.Join(c.AwaitInSync(ctx), deleteTopic(ctx, c, topic))
+	return errors.Join(c.AwaitInSync(ctx), c.DeleteTopic(ctx, topic))
 }
 
 // runningClients are the producers of all measured clients.

@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"fmt"
-	"path/filepath"
 	"time"
 
 	"github.com/moldau/moldau/bench/subject"
@@ -21,7 +20,7 @@ func (b *benchmark) measureLoad(
 	if err != nil {
 		return nil, 0, err
 	}
-	before, err := c.CPUTimes()
+	before, err := c.CPUTime()
 	if err != nil {
 		return nil, 0, err
 	}
@@ -29,31 +28,11 @@ func (b *benchmark) measureLoad(
 	if err != nil {
 		return nil, 0, err
 	}
-	after, err := c.CPUTimes()
+	after, err := c.CPUTime()
 	if err != nil {
 		return nil, 0, err
 	}
-	var cpu time.Duration
-	for i := range after {
-		cpu += after[i] - before[i]
-	}
-	return report, cpu, deleteTopic(ctx, c, topic)
-}
-
-// deleteTopic deletes a topic and waits until its segments are gone, so that their removal is not
-// charged to the next run.
-func deleteTopic(ctx context.Context, c *subject.Cluster, topic string) error {
-	if err := c.Nodes[0].Endpoint.DeleteTopic(ctx, topic); err != nil {
-		return err
-	}
-	return subject.Retry(ctx, func() error {
-		for _, n := range c.Nodes {
-			if segments, _ := filepath.Glob(filepath.Join(n.Dir, "data", topic+"-*", "*.log*")); len(segments) > 0 {
-				return fmt.Errorf("%s is not removed", segments[0])
-			}
-		}
-		return nil
-	})
+	return report, after - before, c.DeleteTopic(ctx, topic)
 }
 
 // warmUp runs l on each cluster before it is measured. Kafka runs it until the CPU time per record

@@ -76,5 +76,5 @@ func (b *benchmark) measureRollingRestart(ctx context.Context, c *subject.Cluste
 	if err != nil {
 		return 0, err
 	}
-	return took, errors.Join(promise.Err(), deleteTopic(ctx, c, topic))
+	return took, errors.Join(promise.Err(), c.DeleteTopic(ctx, topic))
 }

@@ -122,7 +122,7 @@ func (b *benchmark) measureStall(ctx context.Context, c *subject.Cluster, f faul
 	}
 	stalls.Add(c.Name, stall.Seconds())
 	fmt.Fprintf(b.progress, "%s on %s: stall of %v\n", f.name, c.Name, stall)
-	return errors.Join(c.AwaitInSync(ctx), deleteTopic(ctx, c, topic))
+	return errors.Join(c.AwaitInSync(ctx), c.DeleteTopic(ctx, topic))
 }
 
 // electPreferred waits until every partition of the topic has its preferred leader, so that a node

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/moldau/moldau/bench/company"
 	"github.com/moldau/moldau/bench/subject"
 	"github.com/moldau/moldau/internal/client/loadgen"
 )
@@ -12,7 +13,7 @@ import (
 // waiters measures many clients that each send a small record and wait for its acknowledgement, as the
 // handlers of web requests do.
 func (b *benchmark) waiters(ctx context.Context) error {
-	value := order(1)
+	value := company.Order(1)
 	batch, err := loadgen.NewBatch(1 /* records */, len(value), 0 /* no limit */, "none", value)
 	if err != nil {
 		return err

@@ -3,6 +3,7 @@ package subject
 import (
 	"context"
 	"fmt"
+	"net"
 	"slices"
 	"time"
 
@@ -31,11 +32,21 @@ func Retry(ctx context.Context, check func() error) error {
 
 // NewClient returns a client that notices a leader change quickly. The caller must close it.
 func (c *Cluster) NewClient(opts ...kgo.Opt) (*kgo.Client, error) {
-	return kgo.NewClient(append(opts, kgo.SeedBrokers(c.Addresses()...),
+	return c.NewDefaultClient(append(opts,
 		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0),
 		kgo.MetadataMinAge(retryInterval),
 		kgo.RetryBackoffFn(func(int) time.Duration { return retryInterval }), kgo.MaxBufferedRecords(1<<20),
 		kgo.AlwaysRetryEOF())...) // a node may be killed before its first response on a connection
+}
+
+// NewDefaultClient returns a client that has franz-go's defaults apart from opts. The caller must close it.
+func (c *Cluster) NewDefaultClient(opts ...kgo.Opt) (*kgo.Client, error) {
+	if dial := c.Nodes[0].Endpoint.Dial; dial != nil {
+		opts = append(opts, kgo.Dialer(func(ctx context.Context, _, address string) (net.Conn, error) {
+			return dial(ctx, address)
+		}))
+	}
+	return kgo.NewClient(append(opts, kgo.SeedBrokers(c.Addresses()...))...)
 }
 
 // AwaitInSync waits until every node reports all brokers as live and all replicas as in sync.

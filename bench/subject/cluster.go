@@ -54,6 +54,9 @@ func StartCluster(ctx context.Context, name string, o Options, dir string) (*Clu
 	if err != nil {
 		return nil, err
 	}
+	if err := o.prepareTLS(filepath.Join(dir, name)); err != nil {
+		return nil, err
+	}
 	const portsPerNode = 4
 	free, err := FreePorts(portsPerNode * nodes)
 	if err != nil {
@@ -138,6 +141,15 @@ func (c *Cluster) CPUTimes() ([]time.Duration, error) {
 		}
 	}
 	return times, nil
+}
+
+// CPUTime returns the sum of CPUTimes.
+func (c *Cluster) CPUTime() (total time.Duration, err error) {
+	times, err := c.CPUTimes()
+	for _, t := range times {
+		total += t
+	}
+	return total, err
 }
 
 // RunTime returns the CPU time of the running threads of all nodes. Unlike CPUTimes, it is exact

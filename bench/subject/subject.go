@@ -43,7 +43,7 @@ type Options struct {
 	Sync     Syncing
 	// Settings are broker configs as key=value. Moldau and Kafka accept the same keys.
 	Settings []string
-	// TLS encrypts the connections of clients. Only Start supports it, for Moldau and Kafka.
+	// TLS encrypts the connections of clients and followers, for Moldau and Kafka. It excludes Proxied.
 	TLS bool
 	// Proxied puts the traffic between the brokers through proxies. Only StartCluster supports it.
 	Proxied bool
@@ -51,6 +51,8 @@ type Options struct {
 	// the one with each node's ID.
 	Network *wan.Network
 	Host    int
+
+	dial func(context.Context, string) (net.Conn, error) // nil without TLS
 }
 
 // ip returns the address on which a broker listens.
@@ -73,16 +75,10 @@ func Start(ctx context.Context, name string, o Options, dir string) (*Subject, e
 	if err != nil {
 		return nil, err
 	}
-	var dial func(context.Context, string) (net.Conn, error)
-	if o.TLS {
-		var settings []string
-		if settings, dial, err = prepareTLS(dir); err != nil {
-			return nil, err
-		}
-		o.Settings = append(settings, o.Settings...)
+	if err := o.prepareTLS(dir); err != nil {
+		return nil, err
 	}
 	s := newSubject(name, binary, ports[0], o, dir)
-	s.Endpoint.Dial = dial
 	return s, s.Launch(ctx)
 }
 
@@ -122,7 +118,7 @@ func newSubject(name, binary, port string, o Options, dir string) *Subject {
 	}
 	return &Subject{
 		Name:     name,
-		Endpoint: loadgen.Cluster{Address: address},
+		Endpoint: loadgen.Cluster{Address: address, Dial: o.dial},
 		Dir:      dir,
 		network:  o.Network,
 		host:     o.Host,

@@ -13,9 +13,17 @@ import (
 	"github.com/moldau/moldau/internal/security/pki"
 )
 
-// prepareTLS writes a key store and a trust store into dir. It returns the settings that turn a
+// TrustStore returns the file with the CA certificate of the brokers that were started under dir with TLS.
+func TrustStore(dir, name string) string { return filepath.Join(dir, name, trustStoreName) }
+
+const trustStoreName = "ca.pem"
+
+// prepareTLS writes a key store and a trust store into dir, if o.TLS is set. It adds the settings that turn a
 // broker's listener into one with TLS, and a function that connects to it.
-func prepareTLS(dir string) (settings []string, dial func(context.Context, string) (net.Conn, error), err error) {
+func (o *Options) prepareTLS(dir string) error {
+	if !o.TLS {
+		return nil
+	}
 	r := pki.Request{
 		Name:      "ca",
 		Hosts:     []string{"127.0.0.1"},
@@ -24,28 +32,30 @@ func prepareTLS(dir string) (settings []string, dial func(context.Context, strin
 	}
 	ca, err := pki.NewCA(r)
 	if err != nil {
-		return nil, nil, err
+		return err
 	}
 	r.Name = "broker"
 	cert, err := ca.Issue(r)
 	if err != nil {
-		return nil, nil, err
+		return err
 	}
 	keyStore := filepath.Join(dir, "keystore.pem")
-	trustStore := filepath.Join(dir, "ca.pem")
+	trustStore := filepath.Join(dir, trustStoreName)
 	err = errors.Join(os.MkdirAll(dir, 0o755), os.WriteFile(keyStore, cert.KeyStore(), 0o600),
 		os.WriteFile(trustStore, ca.CertPEM, 0o600))
 	// By default, crypto/tls begins with small records. Java and OpenSSL, as most clients, do not.
 	dialer := tls.Dialer{Config: &tls.Config{RootCAs: x509.NewCertPool(), DynamicRecordSizingDisabled: true}}
 	dialer.Config.RootCAs.AddCert(ca.Leaf)
-	settings = []string{
+	settings := []string{
 		// The listener keeps the name PLAINTEXT, and only its protocol changes.
 		"listener.security.protocol.map=PLAINTEXT:SSL,CONTROLLER:PLAINTEXT", "inter.broker.listener.name=PLAINTEXT",
 		"ssl.keystore.type=PEM", "ssl.keystore.location=" + keyStore, "ssl.truststore.type=PEM",
 		"ssl.truststore.location=" + trustStore,
 		"ssl.cipher.suites=TLS_AES_128_GCM_SHA256", // Moldau's choice; Kafka would choose the slower AES-256
 	}
-	return settings, func(ctx context.Context, address string) (net.Conn, error) {
+	o.Settings = append(settings, o.Settings...)
+	o.dial = func(ctx context.Context, address string) (net.Conn, error) {
 		return dialer.DialContext(ctx, "tcp", address)
-	}, err
+	}
+	return err
 }
