@@ -36,23 +36,32 @@ func TestArchivesOpen(t *testing.T) {
 		site{t, "."}.execute("go", "build", "-o", *jobFlag, "./job")
 	}
 	for _, archive := range archives {
-		for name, check := range map[string]func(site, facts){
+		checks := map[string]func(site, facts){
 			"primary":        checkPrimary,
 			"connectors":     checkConnectors,
 			"standby":        checkStandby,
 			"primary-backup": checkPrimaryBackup,
 			"standby-backup": checkStandbyBackup,
 			"bucket":         checkBucket,
-		} {
+		}
+		if _, f := unpack(t, archive, factsFile); f.PowerLoss != nil {
+			checks[powerLossDir] = checkPowerLoss
+		}
+		for name, check := range checks {
+			selection := "--exclude=" + powerLossDir // its ring is large
+			if name == powerLossDir {
+				selection = "--exclude=primary"
+			}
 			t.Run(strings.TrimSuffix(filepath.Base(archive), archiveSuffix)+"/"+name, func(t *testing.T) {
 				t.Parallel()
-				check(unpack(t, archive))
+				check(unpack(t, archive, selection))
 			})
 		}
 	}
 }
 
-func unpack(t *testing.T, archive string) (s site, f facts) {
+// unpack extracts the files that selection, an argument of tar, chooses.
+func unpack(t *testing.T, archive, selection string) (s site, f facts) {
 	s = site{t, t.TempDir()}
 	file, err := os.Open(archive)
 	s.check(err)
@@ -60,7 +69,7 @@ func unpack(t *testing.T, archive string) (s site, f facts) {
 	decompressed, err := zstd.NewReader(file)
 	s.check(err)
 	defer decompressed.Close()
-	command := exec.Command("tar", "-xof", "-")
+	command := exec.Command("tar", "-xof", "-", selection)
 	command.Stdin = decompressed
 	_, err = s.output(command)
 	s.check(err)
@@ -75,6 +84,7 @@ func checkPrimary(s site, f facts) {
 	n.checkMetadata(f)
 	n.checkContent(f)
 	s.compare("the records that the job restores despite its state on disk", n.runJob("state", 2), "0")
+	n.continuePipeAndJoins(f, "catalog-state")
 	n.run("tier verify")
 	n.run("consume orders --max 1 --sasl-delegation-token" + n.as(f.Token.ID, f.Token.HMAC))
 
@@ -108,6 +118,7 @@ func checkPrimaryBackup(s site, f facts) {
 	if n.runJob("new-state", 2) == "0" {
 		s.t.Error("the job has no state on disk, but has restored nothing")
 	}
+	n.continuePipeAndJoins(f, "new-catalog-state")
 }
 
 func checkStandbyBackup(s site, f facts) {
@@ -139,19 +150,30 @@ func checkConnectors(s site, f facts) {
 	s.sql(server, "reports", `\i reports.sql`)
 	n := s.startWithBucket("primary")
 	office := s.tempFile(server.URL("office"))
+	source := sourceCommand
+	if f.has(citiesTopic) {
+		source = citiesSourceCommand
+		s.sql(server, "office", citiesTable)
+	}
 
-	_, err := n.try("", sourceCommand, office, "--check")
+	_, err := n.try("", source, office, "--check")
 	if !strings.Contains(fmt.Sprint(err), "system ID "+f.Database) {
 		s.t.Errorf("the source does not know that its position belongs to the system %s: %v", f.Database, err)
 	}
 	n.run("pg resync office --no-copy --yes")
-	n.spawn(streaming, sourceCommand, office)
+	n.spawn(streaming, source, office)
 	n.spawn("" /* logged */, sinkCommand, s.tempFile(server.URL("reports")))
 	s.sql(server, "office", "INSERT INTO invoices VALUES (3, 300)")
 	n.produce("receipts", 1, `k4%d|{"id":4}`)
 	n.awaitReports(server, "1|100 2|200 3|300 0 1 2 3 4")
 	s.compare("the keys of the changes", n.run("consume office.public.invoices --until end -f %k"),
 		`{"id":1}{"id":2}{"id":3}`)
+	if f.has(citiesTopic) {
+		s.sql(server, "office", "INSERT INTO städte VALUES (2)")
+		s.eventually("the keys of the cities", `{"id":1}{"id":2}`, func() string {
+			return n.run("consume --until end -f %k " + citiesTopic)
+		})
+	}
 }
 
 func (n node) checkFailover(f facts) {
@@ -159,6 +181,7 @@ func (n node) checkFailover(f facts) {
 	n.run("mirror failover prod --yes --allow-stale")
 	n.checkContent(f)
 	n.runJob("new-state", 2)
+	n.continuePipeAndJoins(f, "new-catalog-state")
 }
 
 // checkMetadata checks what a mirror does not copy.
@@ -194,11 +217,46 @@ func (n node) checkContent(f facts) {
 // rounds. It returns the number of records that the job has restored.
 func (n node) runJob(stateDir string, round int) (restored string) {
 	n.produce("lines", words, fmt.Sprint("round", round, "-%[1]d|word-%[1]d"))
-	restored = n.execute(*jobFlag, n.broker.Address, stateDir)
+	restored = n.execute(*jobFlag, "shop", n.broker.Address, stateDir)
 	for _, topic := range []string{"totals", "windows", "sessions"} {
 		n.eventually("the number of right counts in "+topic, fmt.Sprint(words), func() string {
 			return fmt.Sprint(strings.Count(strings.Join(n.records(topic), "\n"), fmt.Sprintf(` "%d"`, round)))
 		})
 	}
 	return restored
+}
+
+func (n node) continuePipeAndJoins(f facts, stateDir string) {
+	if f.has("masked") {
+		n.runPipe(2)
+	}
+	if f.has("labels") {
+		n.runJoins(stateDir, 2)
+	}
+}
+
+// runPipe writes two signups, runs the pipe, and checks that it has then copied those of all rounds once.
+func (n node) runPipe(round int) {
+	n.produce("signups", 2, fmt.Sprint(round, `-%[1]d|{"id":%[1]d,"email":"a@example.com"}`))
+	n.run("pipe mask --topics signups --to masked --map del(.value.email) --until end")
+	var want string
+	for r := 1; r <= round; r++ {
+		want += fmt.Sprintf(`%[1]d-0{"id":0}%[1]d-1{"id":1}`, r)
+	}
+	n.eventually("the output of the pipe", want, func() string {
+		return n.run("consume masked --until end --isolation read_committed -f %k%v")
+	})
+}
+
+// runJoins sells each product, changes the row of their maker, and checks the results of both joins. The
+// products themselves do not change, so after the first round both results depend on the stored state.
+func (n node) runJoins(stateDir string, round int) {
+	n.produce("makers", 1, fmt.Sprint("maker-%d|round", round))
+	n.produce("sales", products, fmt.Sprint("product-%d|round", round))
+	n.execute(*jobFlag, "catalog", n.broker.Address, stateDir)
+	for topic, format := range map[string]string{"sold": ` "round%d/maker-0"`, "labels": ` "maker-0/round%d"`} {
+		n.eventually("the number of right results in "+topic, fmt.Sprint(products), func() string {
+			return fmt.Sprint(strings.Count(strings.Join(n.records(topic), "\n"), fmt.Sprintf(format, round)))
+		})
+	}
 }

@@ -26,7 +26,12 @@ type facts struct {
 	Token    struct{ ID, HMAC string }
 	Snapshot string // the time of the standby's snapshot
 	Database string // the system ID of the source's PostgreSQL
+
+	PowerLoss *powerLossFacts // nil if the release has no journal
 }
+
+// has reports whether the release that made the archive has written a topic.
+func (f facts) has(topic string) bool { return f.Records[topic] != nil }
 
 // volatileKeys are parts of the keys whose values change with a restart, a restore or a new default.
 var volatileKeys = []string{"size", "bytes", "epoch", "internal", "configs"}

@@ -30,12 +30,18 @@ var (
 const (
 	password = "a-long-password"
 	words    = 10 // that the job counts
+	products = 4  // that the job joins
 	events   = 50 // records for each codec in the tiered topic
 
 	invoicesTable = "CREATE TABLE invoices (id int PRIMARY KEY, cents int);"
 	sourceCommand = "pg source office --tables public.invoices --dsn-file"
 	streaming     = "streaming changes" // from this line of its log on, the source skips no change
 	sinkCommand   = "pg sink reports --topics office.public.invoices,receipts --dsn-file"
+
+	// The name of this table is escaped, which gives the source's position the version 2.
+	citiesTable         = "CREATE TABLE städte (id int PRIMARY KEY); INSERT INTO städte VALUES (1);"
+	citiesTopic         = "office.public.st_0xc3a4_dte"
+	citiesSourceCommand = "pg source office --tables public.invoices,public.städte --dsn-file"
 
 	archiveBytesMax = 400 << 10
 )
@@ -45,9 +51,10 @@ var codecs = []string{"none", "gzip", "snappy", "lz4", "zstd"}
 // TestMakeArchive writes an archive with the program in MOLDAU_TEST_BINARY. It has:
 //
 //	primary, standby   the log directories of two clusters, after a clean stop
+//	power-loss         that of a third, whose latest records are only in its journal
 //	bucket             the primary's tiered storage
 //	primary-backups, standby-backups
-//	state              the job's state on disk
+//	state, catalog-state   the state of the job's two applications on disk
 //	reports.sql        a dump of the sink's database, with its positions
 //	facts.json
 func TestMakeArchive(t *testing.T) {
@@ -56,6 +63,9 @@ func TestMakeArchive(t *testing.T) {
 	}
 	s := site{t, t.TempDir()}
 	var f facts
+	// Every check unpacks these two directories, so their rings are small.
+	subject.WriteTinyJournal(t, s.path("primary"))
+	subject.WriteTinyJournal(t, s.path("standby"))
 	// The primary gets checkpoints of its metadata, while the standby has only a log.
 	primary := s.startWithBucket("primary", "metadata.log.max.snapshot.interval.ms=2000")
 	primary.addTopics()
@@ -65,6 +75,7 @@ func TestMakeArchive(t *testing.T) {
 	primary.addQueue()
 	primary.addConnectors(&f)
 	primary.runJob("state", 1)
+	primary.addPipeAndJoins()
 	checkout := primary.client(kgo.TransactionalID("checkout"), kgo.TransactionTimeout(15*time.Minute))
 	for _, key := range []string{"first", "aborted", "second"} {
 		primary.beginTransaction(checkout, key)
@@ -84,6 +95,7 @@ func TestMakeArchive(t *testing.T) {
 	standby.run("backup create standby-backups")
 	f.Snapshot = standby.snapshot()
 	standby.broker.Stop(t)
+	f.PowerLoss = s.makePowerLoss()
 
 	encoded, err := json.MarshalIndent(f, "", " ")
 	s.check(err)
@@ -158,20 +170,31 @@ func (n node) addQueue() {
 	n.produce("emails", 1, "k2%d|email-2")
 }
 
+func (n node) addPipeAndJoins() {
+	n.run("topic create signups masked -p 1")
+	n.runPipe(1)
+	n.run("topic create sales sold labels -p 2")
+	n.run("topic create products makers -p 2 -c cleanup.policy=compact -c delete.retention.ms=" + centuryMs)
+	n.produce("products", products, "product-%d|maker-0")
+	n.runJoins("catalog-state", 1)
+}
+
 // addConnectors copies invoices from one database to another. The table receipts has no key, so it shows
 // each record that the sink applies twice.
 func (n node) addConnectors(f *facts) {
 	server := peers.StartPostgres(n.t)
 	n.sql(server, "postgres", "CREATE DATABASE office; CREATE DATABASE reports")
-	n.sql(server, "office", invoicesTable+"INSERT INTO invoices VALUES (1, 100)")
+	n.sql(server, "office", citiesTable+invoicesTable+"INSERT INTO invoices VALUES (1, 100)")
 	n.sql(server, "reports", invoicesTable+"CREATE TABLE receipts (id int)")
 	f.Database = n.sql(server, "office", "SELECT system_identifier FROM pg_control_system()")
 	n.produce("receipts", 4, `k%[1]d|{"id":%[1]d}`)
 
-	stopSource := n.spawn(streaming, sourceCommand, n.tempFile(server.URL("office")))
+	stopSource := n.spawn(streaming, citiesSourceCommand, n.tempFile(server.URL("office")))
 	stopSink := n.spawn("" /* logged */, sinkCommand, n.tempFile(server.URL("reports")))
 	n.sql(server, "office", "INSERT INTO invoices VALUES (2, 200)")
 	n.awaitReports(server, "1|100 2|200 0 1 2 3")
+	n.await("consume --until end "+citiesTopic, `"id":1`)
+	n.await("consume moldau-pg-source-office.position --key position --latest", `"version":2`)
 	stopSource()
 	stopSink()
 	n.execute(server.Program("pg_dump"), "-f", "reports.sql", server.URL("reports"))
@@ -188,7 +211,7 @@ func (n node) awaitReports(server *peers.Postgres, want string) {
 func (n node) recordFacts(f *facts) {
 	f.Records, f.Offsets = map[string][]string{}, map[string][]string{}
 	for topic := range strings.FieldsSeq(`orders trimmed ledger customers events emails dlq.emails receipts
-		office.public.invoices lines totals shop-totals-changelog`) {
+		office.public.invoices lines totals shop-totals-changelog masked products sold labels ` + citiesTopic) {
 		f.Records[topic] = n.records(topic)
 		if len(f.Records[topic]) == 0 {
 			n.t.Fatalf("the topic %s is empty", topic)
@@ -211,7 +234,7 @@ func (n node) recordFacts(f *facts) {
 // pack writes the site as an archive. A log directory gets the ID of another boot, so that the machine
 // that has made the archive treats it as all others do.
 func (s site) pack(path string) {
-	for _, logDir := range []string{"primary", "standby"} {
+	for _, logDir := range []string{"primary", "standby", powerLossDir} {
 		const otherBoot = "version: 0\nboot: 00000000-0000-4000-8000-000000000000\n"
 		s.check(os.WriteFile(s.path(logDir+"/moldau.boot"), []byte(otherBoot), 0o600))
 	}

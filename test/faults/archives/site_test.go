@@ -24,6 +24,8 @@ import (
 const (
 	// centuryMs replaces each period after which a broker would forget something in an archive.
 	centuryMs = "3153600000000"
+	// keepOffsets does the same for unused offsets.
+	keepOffsets = "offsets.retention.minutes=52560000"
 	// timeout limits every wait. It is generous because the machine may be busy.
 	timeout = 2 * time.Minute
 )
@@ -67,7 +69,6 @@ func (s site) start(logDir string, configs ...string) node {
 		"log.cleaner.backoff.ms=500",
 
 		"log.retention.ms=-1",
-		"offsets.retention.minutes=52560000",
 		"moldau.undelete.retention.ms=" + centuryMs,
 		"delegation.token.expiry.time.ms=" + centuryMs,
 		"delegation.token.max.lifetime.ms=" + centuryMs,
@@ -85,13 +86,13 @@ func (s site) start(logDir string, configs ...string) node {
 
 func (s site) startWithBucket(logDir string, configs ...string) node {
 	s.t.Helper()
-	return s.start(logDir, append(configs, "moldau.remote.storage.url=file://"+s.path("bucket"))...)
+	return s.start(logDir, append(configs, keepOffsets, "moldau.remote.storage.url=file://"+s.path("bucket"))...)
 }
 
 // startStandby runs a node whose mirror prod reads from an address.
 func (s site) startStandby(logDir, source string) node {
 	s.t.Helper()
-	return s.start(logDir, "moldau.mirror.prod.config="+s.tempFile("bootstrap.servers="+source))
+	return s.start(logDir, keepOffsets, "moldau.mirror.prod.config="+s.tempFile("bootstrap.servers="+source))
 }
 
 func (s site) freeAddresses(n int) (addresses []string) {

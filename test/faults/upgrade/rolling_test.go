@@ -32,6 +32,7 @@ const (
 	timeout = time.Minute
 
 	levelFeature  = "moldau.version"
+	journalLevel  = 8
 	adminPassword = secured.Admin + "-secret"
 )
 
@@ -42,12 +43,12 @@ var lowSpaceWarning = regexp.MustCompile(`warning: log directory .* is low on sp
 const next = ""
 
 // TestRollingUpgrade replaces three secured nodes of the previous release one by one, while clients write
-// in transactions and a group copies their records. In each mix of builds, every node leads partitions,
-// transactions commit, retention deletes records, and a standby takes snapshots. The standby and one node
-// also go back and forward again, before the upgrade is finalized. After that, the previous release must
-// refuse to start, and the standby must fail over with everything.
+// in bulk and in transactions, and a group copies their records. In each mix of builds, every node leads and
+// follows partitions, transactions commit, retention deletes records, and a standby takes snapshots. The standby
+// and one node also go back and forward again, before the upgrade is finalized. If that raises the level, the
+// previous release must refuse to start. Finally, the standby must fail over with everything.
 //
-// MOLDAU_TEST_PREVIOUS_BINARY names another previous build, or saves building the release.
+// MOLDAU_TEST_PREVIOUS_RELEASE names the commit of an earlier release, and MOLDAU_TEST_PREVIOUS_BINARY a build.
 func TestRollingUpgrade(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds another binary and restarts several brokers")
@@ -71,9 +72,13 @@ func TestRollingUpgrade(t *testing.T) {
 	}
 
 	// The active controller goes second, so the previous build first leads a quorum with a new node,
-	// and is then the minority.
+	// and is then the minority. The first node is killed, so the next build finds its journal in use.
 	active := c.activeController()
-	for _, i := range []int{(active + 1) % 3, active, (active + 2) % 3} {
+	first := c.nodes[(active+1)%3]
+	first.Kill()
+	c.restart(first, next)
+	c.expectProgress(load)
+	for _, i := range []int{active, (active + 2) % 3} {
 		c.replace(c.nodes[i], next)
 		c.expectProgress(load)
 	}
@@ -109,6 +114,7 @@ func TestRollingUpgrade(t *testing.T) {
 		})
 	}
 	c.expectFailover()
+	c.expectEqualReplicas(bulkTopic)
 }
 
 // finalize finalizes the upgrade of both clusters, which began with the given levels.
@@ -175,7 +181,7 @@ func startRollingCluster(t *testing.T, binary string) *rollingCluster {
 	t.Cleanup(c.client.Close)
 	c.admin = kadm.NewClient(c.client)
 	c.check(secured.AuthorizeClient(t.Context(), c.admin))
-	for _, topic := range []string{inputTopic, outputTopic} {
+	for _, topic := range []string{inputTopic, outputTopic, bulkTopic} {
 		_, err = c.admin.CreateTopic(t.Context(), partitions, 3, nil, topic)
 		c.check(err)
 	}
@@ -188,8 +194,12 @@ func startRollingCluster(t *testing.T, binary string) *rollingCluster {
 
 // replace restarts a node with another binary.
 func (c *rollingCluster) replace(n *subject.Node, binary string) {
-	c.t.Logf("restarting the node at %s with %s", n.Address, cmp.Or(binary, "the build under test"))
 	n.Stop(c.t)
+	c.restart(n, binary)
+}
+
+func (c *rollingCluster) restart(n *subject.Node, binary string) {
+	c.t.Logf("restarting the node at %s with %s", n.Address, cmp.Or(binary, "the build under test"))
 	n.Binary = binary
 	n.Restart(c.t)
 	n.AwaitReady(c.t)
@@ -232,13 +242,20 @@ func (c *rollingCluster) activeController() (index int) {
 func (c *rollingCluster) expectProgress(load *workload) {
 	c.t.Helper()
 	c.await("full ISRs and the preferred leaders", c.electPreferred)
-	goal := load.copies.Load() + 10
+	goal, bulkGoal := load.copies.Load()+10, load.bulkRounds.Load()+3
 	c.await("ten transactions of the group", func(context.Context) error {
 		if n := load.copies.Load(); n < goal {
 			return fmt.Errorf("%d are missing", goal-n)
 		}
 		return nil
 	})
+	c.await("three rounds of bulk", func(context.Context) error {
+		if n := load.bulkRounds.Load(); n < bulkGoal {
+			return fmt.Errorf("%d are missing", bulkGoal-n)
+		}
+		return nil
+	})
+	c.expectJournals()
 	for p := range int32(partitions) {
 		c.await("a record that expires", func(ctx context.Context) error {
 			return c.client.ProduceSync(ctx, &kgo.Record{Topic: expiringTopic, Partition: p}).FirstErr()
@@ -252,6 +269,22 @@ func (c *rollingCluster) expectProgress(load *workload) {
 		return c.expectEnds(ctx, expiringTopic, starts.Offsets())
 	})
 	c.awaitSnapshot()
+}
+
+// expectJournals checks that every node syncs its appends, unless the cluster's level is from before that.
+func (c *rollingCluster) expectJournals() {
+	c.t.Helper()
+	if featureLevels(c.t, c.target)[levelFeature] < journalLevel {
+		return
+	}
+	for _, n := range c.nodes {
+		c.await("appends in the journal of "+n.Address, func(context.Context) error {
+			if n.Metrics()["moldau_log_directory_journal_bytes"] == 0 {
+				return errors.New("it is empty")
+			}
+			return nil
+		})
+	}
 }
 
 func (c *rollingCluster) electPreferred(ctx context.Context) error {

@@ -24,14 +24,16 @@ const (
 )
 
 // workload writes to inputTopic in transactions, and copies that topic to outputTopic with the two
-// members of a group. Every fifth transaction of each client aborts.
+// members of a group. Every fifth transaction of each client aborts. Another producer writes to bulkTopic.
 type workload struct {
 	*history.History
 	t       *testing.T
 	options []kgo.Opt
 	copies  atomic.Int64 // committed transactions of the group
+	// bulkRounds counts the rounds whose records were all acknowledged.
+	bulkRounds atomic.Int64
 
-	stopWriter, stopCopiers func()
+	stopWriter, stopCopiers, stopBulk func()
 }
 
 func startWorkload(t *testing.T, options []kgo.Opt) *workload {
@@ -39,6 +41,7 @@ func startWorkload(t *testing.T, options []kgo.Opt) *workload {
 	w.ClientOptions = options
 	w.stopWriter = w.start(w.write, "writer")
 	w.stopCopiers = w.start(w.copy, "copier-1", "copier-2")
+	w.stopBulk = w.start(w.writeBulk, "bulk")
 	return w
 }
 
@@ -168,6 +171,8 @@ func (w *workload) copyTransaction(session *kgo.GroupTransactSession, records []
 // finish stops the writer, waits until the group has copied everything, and checks the history.
 func (w *workload) finish(c *rollingCluster) {
 	w.stopWriter()
+	w.stopBulk()
+	w.checkBulk(c)
 	// A group does not commit past trailing markers, so each partition gets a plain last record.
 	for p := range int32(partitions) {
 		sent := history.Event{Kind: history.Send, Client: "last", From: history.Now(), Value: fmt.Sprint("last/", p)}

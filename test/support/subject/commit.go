@@ -1,6 +1,7 @@
 package subject
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -13,17 +14,24 @@ import (
 )
 
 // previousRelease is the commit of the newest release, which need not have a tag.
-const previousRelease = "29f1f0bcc5e5e7d2c9db8ba35d24d4bcde7ea6a1"
+const previousRelease = "5fef9fb36c292466c13b2ec920b7f4126af5fd19"
 
-// BuildPreviousRelease returns the path of a moldau binary of the newest release. It builds each release
-// once, from the repository's history, and keeps the binary in the user's cache directory.
+// BuildPreviousRelease returns the path of a moldau binary of the newest release, or of the commit or tag in
+// MOLDAU_TEST_PREVIOUS_RELEASE. It builds each release once, from the repository's history, and keeps the
+// binary in the user's cache directory.
 func BuildPreviousRelease(t testing.TB) string {
 	t.Helper()
+	release := cmp.Or(os.Getenv("MOLDAU_TEST_PREVIOUS_RELEASE"), previousRelease)
+	resolved, err := exec.Command("git", "rev-parse", "--verify", release+"^{commit}").Output()
+	if err != nil {
+		t.Fatalf("the repository's history lacks the release %s: %v", release, err)
+	}
+	commit := strings.TrimSpace(string(resolved))
 	cache, err := os.UserCacheDir()
 	if err != nil {
 		t.Fatal(err)
 	}
-	path := filepath.Join(cache, "moldau", "commits", previousRelease, "moldau")
+	path := filepath.Join(cache, "moldau", "commits", commit, "moldau")
 	if _, err := os.Stat(path); err == nil {
 		return path
 	}
@@ -31,7 +39,7 @@ func BuildPreviousRelease(t testing.TB) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := buildCommit(root, previousRelease, path); err != nil {
+	if err := buildCommit(root, commit, path); err != nil {
 		t.Fatal(err)
 	}
 	return path

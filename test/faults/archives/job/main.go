@@ -1,10 +1,9 @@
-// Command job counts the values of the topic lines in total, in windows and in sessions, with its state
-// on disk. It writes the counts as text to the topics totals, windows and sessions, until it has caught up.
-// Then it prints how many records it has restored from changelogs.
+// Command job runs the application shop or catalog, with its state on disk, until it has caught up. Then
+// it prints how many records it has restored from changelogs.
 //
-//	job BROKER STATE-DIRECTORY
+//	job APPLICATION BROKER STATE-DIRECTORY
 //
-// The archives hold its state, so its topology must not change.
+// The archives hold their state, so their topologies must not change.
 package main
 
 import (
@@ -25,12 +24,16 @@ import (
 const century = 100 * 365 * 24 * time.Hour
 
 func main() {
-	if err := run(os.Args[1], os.Args[2]); err != nil {
+	if err := run(os.Args[1], os.Args[2], os.Args[3]); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func run(broker, stateDir string) error {
+func run(application, broker, stateDir string) error {
+	build := buildShop
+	if application == "catalog" {
+		build = buildCatalog
+	}
 	topology, err := build()
 	if err != nil {
 		return err
@@ -40,7 +43,8 @@ func run(broker, stateDir string) error {
 		return err
 	}
 	defer engine.Close()
-	app, err := streams.New(topology, streams.Config{ApplicationID: "shop", Brokers: []string{broker}, State: engine})
+	config := streams.Config{ApplicationID: application, Brokers: []string{broker}, State: engine}
+	app, err := streams.New(topology, config)
 	if err != nil {
 		return err
 	}
@@ -55,7 +59,9 @@ func run(broker, stateDir string) error {
 	return nil
 }
 
-func build() (*streams.Topology, error) {
+// buildShop counts the values of the topic lines in total, in windows and in sessions. It writes the counts
+// as text to the topics totals, windows and sessions.
+func buildShop() (*streams.Topology, error) {
 	b := streams.NewBuilder().UseJSON()
 	lines := streams.Source(b, "lines", serde.String, serde.String)
 	words := streams.GroupBy(lines, func(_, word string) string { return word })
@@ -69,5 +75,21 @@ func build() (*streams.Topology, error) {
 	sessions := streams.CountSessions(words, streams.Session(century, streams.Grace(0)),
 		streams.Materialized("sessions"))
 	streams.Map(sessions.ToStream(), windowText).To("sessions")
+	return b.Build()
+}
+
+// buildCatalog joins the table products, whose values are keys of the table makers. The topic sold gets each
+// sale with its product's maker, and the topic labels each product with its maker's row.
+func buildCatalog() (*streams.Topology, error) {
+	b := streams.NewBuilder().UseJSON()
+	products := streams.TableSource(b, "products", serde.String, serde.String, streams.LoadFirst())
+	makers := streams.TableSource(b, "makers", serde.String, serde.String)
+	sales := streams.Source(b, "sales", serde.String, serde.String)
+	concatenate := func(left, right string) string { return left + "/" + right }
+	makerOf := func(_, maker string) (string, bool) { return maker, true }
+
+	streams.JoinTable(sales, products, concatenate).To("sold")
+	streams.JoinForeignKey(products, makers, makerOf, concatenate, streams.Materialized("labels")).
+		ToStream().To("labels")
 	return b.Build()
 }
