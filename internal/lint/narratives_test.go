@@ -12,26 +12,29 @@ import (
 // the name of a topic, a file or a config key.
 var goName = regexp.MustCompile("`((?:\\w+\\.)*[a-z]*[A-Z]\\w+|(?:\\w+\\.)*\\w*[A-Z]\\w*\\.\\w+)`")
 
-// TestNarrativesNameExistingCode checks the pages that lead a reader through the code by the names of its
-// functions, types and tests.
+// foreignName matches what only looks like a Go name of the repository: an error code, an environment
+// variable, or a name in a library, in Java or in the chart.
+var foreignName = regexp.MustCompile(
+	`^([A-Z_]+|RawNode|FormatWALSyncChunks|tls\.Conn\.Close|X500Principal|applyConfigMap|preStop)$`)
+
+// TestNarrativesNameExistingCode checks the names of functions, types and tests on the design pages.
 func TestNarrativesNameExistingCode(t *testing.T) {
 	t.Parallel()
 	declared := declaredNames(t)
-	for _, page := range []string{
-		"ARCHITECTURE.md",
-		"docs/internals/event-time.md",
-		"docs/internals/flusher.md",
-		"docs/internals/format/offset-metadata.md",
-		"docs/internals/set-aside.md",
-		"docs/internals/storage.md",
-		"docs/internals/tables.md",
-	} {
+	pages, err := fs.Glob(repository, "docs/internals/*.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, page := range append(pages, "ARCHITECTURE.md", "docs/internals/format/offset-metadata.md") {
+		if strings.HasSuffix(page, "contract.md") { // the contracts describe Kafka's code
+			continue
+		}
 		text, err := fs.ReadFile(repository, page)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, match := range goName.FindAllStringSubmatch(string(text), -1) {
-			if !declared[match[1]] {
+			if !declared[match[1]] && !foreignName.MatchString(match[1]) {
 				t.Errorf("%s names %s, which does not exist", page, match[1])
 			}
 		}
