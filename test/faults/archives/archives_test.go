@@ -251,8 +251,8 @@ func (n node) runPipe(round int) {
 // runJoins sells each product, changes the row of their maker, and checks the results of both joins. The
 // products themselves do not change, so after the first round both results depend on the stored state.
 func (n node) runJoins(stateDir string, round int) {
-	n.produce("makers", 1, fmt.Sprint("maker-%d|round", round))
-	n.produce("sales", products, fmt.Sprint("product-%d|round", round))
+	n.produce("makers", 1, fmt.Sprintf("maker-%%d|round%d", round))
+	n.produce("sales", products, fmt.Sprintf("product-%%d|round%d", round))
 	n.execute(*jobFlag, "catalog", n.broker.Address, stateDir)
 	for topic, format := range map[string]string{"sold": ` "round%d/maker-0"`, "labels": ` "maker-0/round%d"`} {
 		n.eventually("the number of right results in "+topic, fmt.Sprint(products), func() string {
