@@ -13,7 +13,7 @@ import (
 )
 
 // Cluster is a cluster of three combined broker and controller nodes on this machine. Topics have
-// three replicas and min.insync.replicas=2; all other settings are the defaults.
+// three replicas and min.insync.replicas=2; all other settings are the defaults. See also Options.IsSingleNode.
 type Cluster struct {
 	Name    string
 	Nodes   []*Subject // the brokers under test; node ID i+1 is at index i
@@ -49,7 +49,10 @@ func (p nodePorts) listeners(proxied bool) []string {
 // StartCluster starts a cluster of "moldau", "baseline" or "kafka" with its data under dir, and waits until
 // all nodes respond. The caller must stop it.
 func StartCluster(ctx context.Context, name string, o Options, dir string) (*Cluster, error) {
-	const nodes = 3
+	nodes := 3
+	if o.IsSingleNode {
+		nodes = 1
+	}
 	binary, err := buildSubject(name, o, filepath.Join(dir, name))
 	if err != nil {
 		return nil, err
@@ -76,8 +79,8 @@ func StartCluster(ctx context.Context, name string, o Options, dir string) (*Clu
 		nodeOptions.Host = i + 1
 		nodeOptions.Settings = slices.Concat([]string{
 			"process.roles=broker,controller", fmt.Sprint("node.id=", i+1), "controller.listener.names=CONTROLLER",
-			"controller.quorum.voters=" + strings.Join(voters, ","), "default.replication.factor=3",
-			"min.insync.replicas=2",
+			"controller.quorum.voters=" + strings.Join(voters, ","), fmt.Sprint("default.replication.factor=", nodes),
+			fmt.Sprint("min.insync.replicas=", min(nodes, 2)),
 		}, p.listeners(o.Proxied), o.Settings)
 		c.Nodes = append(c.Nodes, newSubject(name, binary, p.client, nodeOptions, NodeDir(dir, name, i)))
 		if !o.Proxied {

@@ -45,6 +45,8 @@ type Options struct {
 	Settings []string
 	// TLS encrypts the connections of clients and followers, for Moldau and Kafka. It excludes Proxied.
 	TLS bool
+	// IsSingleNode makes StartCluster start only one node, whose topics have one replica.
+	IsSingleNode bool
 	// Proxied puts the traffic between the brokers through proxies. Only StartCluster supports it.
 	Proxied bool
 	// Network, if it is not nil, has the hosts of the brokers. Start uses the given Host, and StartCluster

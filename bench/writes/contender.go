@@ -2,6 +2,7 @@ package writes
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -17,48 +18,59 @@ type contender struct {
 	program
 	loadgen.Cluster
 	cluster    *subject.Cluster
+	dataDirs   []string // of each node
+	volumes    volumes
 	trustStore string // empty without TLS
 	topics     int    // created so far
 }
 
-// start starts the cluster of a program. The caller must stop it.
-func (b *benchmark) start(ctx context.Context, p program) (*contender, error) {
+// start starts the contender's cluster. The caller must call stop, also after an error.
+func (b *benchmark) start(ctx context.Context, c *contender) (err error) {
 	name := moldau
-	// Space is freed within a run, or right after it.
-	settings := []string{"log.retention.check.interval.ms=1000", "log.segment.delete.delay.ms=50"}
-	if p.label == kafka {
+	if c.label == kafka {
 		name = kafka
 	}
+	dir := filepath.Join(b.dir, "clusters", c.label)
 	o := subject.Options{
-		Moldau:   p.path,
-		Kafka:    p.path,
-		Heap:     "1g",
-		Settings: settings,
-		TLS:      b.hasTLS,
+		Moldau: c.path,
+		Kafka:  c.path,
+		Heap:   "1g",
+		TLS:    b.hasTLS,
+		// Space is freed within a run, or right after it.
+		Settings: []string{"log.retention.check.interval.ms=1000", "log.segment.delete.delay.ms=50"},
 	}
-	dir := filepath.Join(b.dir, "clusters", p.label)
-	c := &contender{program: p}
 	if b.hasTLS {
 		c.trustStore = subject.TrustStore(dir, name)
 	}
-	var err error
-	if c.cluster, err = startNodes(ctx, b.nodes, name, o, dir); err != nil {
-		return nil, err
+	for node := range b.nodes {
+		c.dataDirs = append(c.dataDirs, filepath.Join(subject.NodeDir(dir, name, node), "data"))
+	}
+	if b.disk != localDisk {
+		for _, dataDir := range c.dataDirs {
+			v, err := b.mountVolume(dataDir)
+			if err != nil {
+				return err
+			}
+			c.volumes = append(c.volumes, v)
+		}
+		if o.Moldau, err = hideDirtyPages(c.path, dir); err != nil {
+			return err
+		}
+	}
+	o.IsSingleNode = b.nodes == 1
+	if c.cluster, err = subject.StartCluster(ctx, name, o, dir); err != nil {
+		return err
 	}
 	c.Cluster = c.cluster.Nodes[0].Endpoint
-	if err := c.cluster.AwaitInSync(ctx); err != nil {
-		c.cluster.Stop()
-		return nil, err
-	}
-	return c, nil
+	return c.cluster.AwaitInSync(ctx)
 }
 
-func startNodes(ctx context.Context, nodes int, name string, o subject.Options, dir string) (*subject.Cluster, error) {
-	if nodes > 1 {
-		return subject.StartCluster(ctx, name, o, dir)
+func (c *contender) stop() error {
+	err := c.volumes.do("unlimit")
+	if c.cluster != nil {
+		c.cluster.Stop()
 	}
-	node, err := subject.Start(ctx, name, o, dir)
-	return &subject.Cluster{Name: name, Nodes: []*subject.Subject{node}}, err
+	return errors.Join(err, c.volumes.close())
 }
 
 // createTopic creates a topic with a new name, and writes a record to each partition. That shows that the followers
@@ -75,15 +87,6 @@ func (c *contender) createTopic(ctx context.Context, partitions int, config map[
 		batches[p] = []loadgen.Batch{first}
 	}
 	return name, c.Fill(ctx, name, batches)
-}
-
-// bytesWritten returns what the devices of the nodes have written so far.
-func (c *contender) bytesWritten() (int64, error) {
-	var dirs []string
-	for _, n := range c.cluster.Nodes {
-		dirs = append(dirs, filepath.Join(n.Dir, "data"))
-	}
-	return deviceBytesWritten(dirs)
 }
 
 // recordProfile saves the CPU profile of a node for the next d.

@@ -61,7 +61,11 @@ func openRetention(_ context.Context, b *benchmark, c *contender) (*load, error)
 // dirtyBytesMax returns the most that the kernel keeps dirty for one node.
 func (b *benchmark) dirtyBytesMax() (int64, error) {
 	limit, err := readPagesAsBytes("nr_dirty_threshold")
-	return limit / int64(b.nodes), err
+	limit /= int64(b.nodes)
+	if b.disk != localDisk {
+		limit = min(limit, volumeDirtyBytesMax)
+	}
+	return limit, err
 }
 
 // awaitSteadyDirtyPages returns once the machine's unwritten data has not grown for two seconds.

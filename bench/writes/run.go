@@ -32,7 +32,7 @@ Usage:
 Examples:
   go run ./bench writes -baseline /usr/local/bin/moldau -workloads one,keyed
   go run ./bench writes -baseline old/moldau -program step1=bin/step1 -nodes 3 -rounds 20
-  go run ./bench writes -kafka -workloads java,keyed
+  go run ./bench writes -kafka -disk volume -workloads retention -rounds 6
   go run ./bench writes -workloads keyed -rounds 1 -profile /tmp/profiles
 
 Workloads:
@@ -53,22 +53,24 @@ type program struct{ label, path string }
 type benchmark struct {
 	*subject.Flags
 	baseline, workloads, profiles string
+	disk                          string
 	programs                      []program // of -program
 	hasControl, hasKafka, hasTLS  bool
 	nodes                         int
 	duration, warmup              time.Duration
 
-	dir        string // holds the programs, and the data of all clusters
-	progress   io.Writer
-	contenders []*contender
-	result     result
+	dir           string // holds the programs, and the data of all clusters
+	volumeProgram string // empty until it is built
+	progress      io.Writer
+	contenders    []*contender
+	result        result
 }
 
 // Run runs the benchmark. It returns 0 on success, 1 on failure and 2 on a usage error.
 func Run(args []string, stdout, stderr io.Writer) int {
 	b := &benchmark{progress: stderr}
 	b.defineFlags()
-	const constraints = "-nodes must be 1 or 3, -duration must be positive, -workloads must be known"
+	const constraints = "-nodes must be 1 or 3, -duration must be positive, -workloads and -disk must be known"
 	if code, ok := b.ParseArgs(args, stdout, stderr, constraints, b.hasValidFlags); !ok {
 		return code
 	}
@@ -99,6 +101,8 @@ func (b *benchmark) defineFlags() {
 	b.StringVar(&b.workloads, "workloads", strings.Join(usual, ","), "comma-separated workloads to run")
 	b.DurationVar(&b.duration, "duration", time.Second, "length of a run; some workloads take a multiple")
 	b.IntVar(&b.nodes, "nodes", 1, "nodes of each cluster, and replicas of each partition: 1 or 3")
+	b.StringVar(&b.disk, "disk", localDisk,
+		"local, or an emulated cloud volume for each node: volume or volume-nocache (these need root)")
 	b.BoolVar(&b.hasTLS, "tls", false, "encrypt the connections of clients and followers")
 	b.StringVar(&b.profiles, "profile", "",
 		"`directory` for CPU profiles of the first subject's nodes, from an extra run of each workload")
@@ -125,7 +129,8 @@ func (b *benchmark) hasValidFlags() bool {
 			return false
 		}
 	}
-	return (b.nodes == 1 || b.nodes == 3) && b.duration > 0
+	isKnownDisk := slices.Contains([]string{localDisk, cachedVolume, uncachedVolume}, b.disk)
+	return isKnownDisk && (b.nodes == 1 || b.nodes == 3) && b.duration > 0
 }
 
 // measure starts the clusters, runs the workloads and stops the clusters again. It writes each workload's table as
@@ -140,15 +145,15 @@ func (b *benchmark) measure(ctx context.Context, tables io.Writer) (err error) {
 		return err
 	}
 	for _, p := range programs {
-		c, startErr := b.start(ctx, p)
-		if startErr != nil {
-			return fmt.Errorf("start %s: %w", p.label, startErr)
+		c := &contender{program: p}
+		defer func() { err = errors.Join(err, c.stop()) }()
+		if err := b.start(ctx, c); err != nil {
+			return fmt.Errorf("start %s: %w", p.label, err)
 		}
-		defer c.cluster.Stop()
 		b.contenders = append(b.contenders, c)
 	}
-	b.result.Setup = fmt.Sprintf("-nodes %d -tls=%t -duration %v, on %s", b.nodes, b.hasTLS, b.duration,
-		subject.DescribeDisk(b.dir))
+	b.result.Setup = fmt.Sprintf("-nodes %d -disk %s -tls=%t -duration %v, on %s", b.nodes, b.disk, b.hasTLS,
+		b.duration, subject.DescribeDisk(b.contenders[0].dataDirs[0]))
 	for name := range strings.SplitSeq(b.workloads, ",") {
 		s, err := b.runSeries(ctx, findWorkload(name))
 		if err != nil {

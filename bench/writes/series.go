@@ -130,6 +130,9 @@ func (c *contender) runOnce(ctx context.Context, l *load, t trial) (sample, erro
 		}
 	}
 	subject.SyncDisks()
+	if err := c.volumes.do("trim"); err != nil {
+		return sample{}, err
+	}
 	s, err := c.measure(ctx, l, t)
 	if err != nil {
 		return sample{}, err
@@ -142,27 +145,32 @@ func (c *contender) runOnce(ctx context.Context, l *load, t trial) (sample, erro
 	return s, nil
 }
 
+// measure runs a load. Volumes have their limits only during that time.
 func (c *contender) measure(ctx context.Context, l *load, t trial) (sample, error) {
+	if err := c.volumes.do("limit"); err != nil {
+		return sample{}, err
+	}
 	if l.leadIn != nil && !t.isWarmup {
 		if err := l.leadIn(ctx, t); err != nil {
 			return sample{}, err
 		}
 	}
-	bytesBefore, err1 := c.bytesWritten()
+	bytesBefore, err1 := deviceBytesWritten(c.dataDirs)
 	machineBefore, err2 := readMachineTime()
 	cpuBefore, err3 := c.cluster.CPUTime()
 	o, err4 := l.run(ctx, t)
 	cpu, err5 := c.cluster.CPUTime()
 	machine, err6 := readMachineTime()
+	err7 := c.volumes.do("unlimit")
 	if l.leadIn == nil { // otherwise the run has also written what the lead-in had left
 		subject.SyncDisks()
 	}
-	bytes, err7 := c.bytesWritten()
+	bytes, err8 := deviceBytesWritten(c.dataDirs)
 	s := sample{
 		outcome:      o,
 		cpu:          cpu - cpuBefore,
 		bytesWritten: bytes - bytesBefore,
 		machine:      machine.minus(machineBefore),
 	}
-	return s, errors.Join(err1, err2, err3, err4, err5, err6, err7)
+	return s, errors.Join(err1, err2, err3, err4, err5, err6, err7, err8)
 }

@@ -3,29 +3,26 @@ package overload
 import (
 	"context"
 	"fmt"
-	"log"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/test/support/long"
 	"github.com/moldau/moldau/test/support/subject"
+	"github.com/moldau/moldau/test/support/volume"
 )
 
 func TestMain(m *testing.M) {
-	dir := os.Getenv(imageDirEnv)
-	if dir == "" {
-		os.Exit(subject.Main(m))
-	}
-	if err := serveImage(dir); err != nil {
-		log.Fatal(err)
-	}
+	volume.ServeIfAsked()
+	os.Exit(subject.Main(m))
 }
 
 func must(t testing.TB, err error) {
@@ -127,6 +124,23 @@ func overSlowLink(bytesPerSecond int64) kgo.Opt {
 		}
 		return slowConn{Conn: nc, wait: func(n int) { link.pass(n, bytesPerSecond) }}, nil
 	})
+}
+
+// bottleneck lets transfers pass one after the other.
+type bottleneck struct {
+	mu     sync.Mutex
+	freeAt time.Time
+}
+
+func (b *bottleneck) pass(n int, bytesPerSecond int64) {
+	b.mu.Lock()
+	if earliest := time.Now().Add(-burst); b.freeAt.Before(earliest) {
+		b.freeAt = earliest
+	}
+	b.freeAt = b.freeAt.Add(time.Duration(n) * time.Second / time.Duration(bytesPerSecond))
+	end := b.freeAt
+	b.mu.Unlock()
+	time.Sleep(time.Until(end))
 }
 
 // slowConn calls wait for each piece that it transfers.
