@@ -133,8 +133,8 @@ func adaptSupplier[K, V, L, W any](supplier func() Processor[K, V, L, W]) operat
 	return func(untyped *operator.ProcessorContext) (func(*data.Record) error, error) {
 		c := &ProcessorContext[L, W]{c: untyped}
 		p := supplier()
-		initErr := checkMethod(p, reflect.TypeFor[initializer[L, W]]())
-		closeErr := checkMethod(p, reflect.TypeFor[io.Closer]())
+		initErr := checkMethod(p, reflect.TypeFor[initializer[L, W]](), findInit)
+		closeErr := checkMethod(p, reflect.TypeFor[io.Closer](), findClose)
 		if err := errors.Join(initErr, closeErr); err != nil {
 			return nil, err
 		}
@@ -154,18 +154,22 @@ type initializer[K, V any] interface {
 	Init(*ProcessorContext[K, V]) error
 }
 
+// These names must be constants. Otherwise the linker keeps all exported methods of the application.
+func findInit(t reflect.Type) (reflect.Method, bool)  { return t.MethodByName("Init") }
+func findClose(t reflect.Type) (reflect.Method, bool) { return t.MethodByName("Close") }
+
 // checkMethod returns an error if processor has a method with the name of the only method of the
 // interface optional, but does not implement that. That method would never be called.
-func checkMethod(processor any, optional reflect.Type) error {
+func checkMethod(processor any, optional reflect.Type, find func(reflect.Type) (reflect.Method, bool)) error {
 	t := reflect.TypeOf(processor)
 	if t == nil || t.Implements(optional) {
 		return nil
 	}
-	want := optional.Method(0)
-	if _, ok := t.MethodByName(want.Name); ok {
+	want, _ := find(optional)
+	if _, ok := find(t); ok {
 		return fmt.Errorf("method %s of processor %v has the wrong signature: it must be %v", want.Name, t, want.Type)
 	}
-	if _, ok := reflect.PointerTo(t).MethodByName(want.Name); ok {
+	if _, ok := find(reflect.PointerTo(t)); ok {
 		return fmt.Errorf("method %s of processor %v has a pointer receiver: the supplier must return a pointer",
 			want.Name, t)
 	}
