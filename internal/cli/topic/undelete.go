@@ -141,9 +141,6 @@ func writeRestorable(w io.Writer, restorable []*undelete.Restored) {
 		if r.Replaced != nil {
 			fmt.Fprintf(w, "would delete the newer topic %s\n", d.Topic)
 		}
-		if r.IsUnchecked {
-			fmt.Fprintln(w, "the cluster has an earlier release, so permissions and configs were not checked")
-		}
 	}
 	fmt.Fprintln(w, "\ndry run: nothing was restored")
 }

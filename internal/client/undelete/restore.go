@@ -34,8 +34,6 @@ type Restored struct {
 	// Aborted has the records of the transactions that were open at the deletion, and that the restore has
 	// aborted. It is sorted by producer and partition.
 	Aborted []AbortedRecords `json:"abortedTransactions"`
-	// IsUnchecked is set in a dry run that the controller, being of an earlier release, has not checked.
-	IsUnchecked bool `json:"unchecked,omitempty"`
 }
 
 // AbortedRecords are the records of one transaction in one partition.
@@ -121,11 +119,16 @@ func (r *restorer) restore(ctx context.Context, topic string) (*Restored, error)
 	if errors.Is(err, kerr.TopicAlreadyExists) {
 		return nil, nameTakenError(d)
 	}
-	isUnchecked := r.DryRun && errors.Is(err, adminop.ErrUnsupported)
-	if err != nil && !isUnchecked {
+	if r.DryRun && errors.Is(err, adminop.ErrUnsupported) {
+		return nil, &admin.Error{
+			Message: "the cluster has an earlier release, which cannot check a restore; nothing was restored",
+			Hint:    "upgrade the cluster, or see what can be restored with: moldau topic list --deleted",
+		}
+	}
+	if err != nil {
 		return nil, err
 	}
-	result := &Restored{Deletion: d, Aborted: []AbortedRecords{}, IsUnchecked: isUnchecked}
+	result := &Restored{Deletion: d, Aborted: []AbortedRecords{}}
 	if r.DryRun {
 		result.Replaced = r.previewDeletion(topic)
 		return result, nil
