@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"unicode/utf8"
+	"uuid"
 
 	"github.com/moldau/moldau/internal/kit/jsonvalue"
 	"github.com/moldau/moldau/streams/serde"
@@ -45,7 +46,7 @@ func decodePlain(format Format, b []byte) Field {
 	case Float64:
 		f.JSON, err = marshalFloat(math.Float64frombits(binary.BigEndian.Uint64(b)))
 	case UUID:
-		f.JSON = fmt.Appendf(nil, `"%x-%x-%x-%x-%x"`, b[:4], b[4:6], b[6:8], b[8:10], b[10:])
+		f.JSON = quote(uuid.UUID(b).String())
 	default:
 		err = fmt.Errorf("unknown format %q", format)
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"strings"
+	"uuid"
 
 	"github.com/moldau/moldau/internal/client/admin"
 )
@@ -87,7 +88,7 @@ func (s *Snapshot) applySchema(key versionKey, value []byte) error {
 		return errors.New("it lacks a subject, a version or an ID")
 	}
 	if b := stored.MD5; len(b) == 16 { // the size of a UUID, whose text form the GUID has
-		stored.GUID = fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:])
+		stored.GUID = uuid.UUID(b).String()
 	}
 	stored.Subject = key.subject
 	stored.Number = key.number

@@ -3,6 +3,7 @@ package registry
 import (
 	"encoding/binary"
 	"fmt"
+	"uuid"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/config"
@@ -120,5 +121,5 @@ func (v *Validator) unknown(f *fieldValidator, schema string) string {
 
 // FormatGUID returns the text form of RFC 9562.
 func FormatGUID(guid ident.UUID) string {
-	return fmt.Sprintf("%x-%x-%x-%x-%x", guid[:4], guid[4:6], guid[6:8], guid[8:10], guid[10:])
+	return uuid.UUID(guid).String()
 }

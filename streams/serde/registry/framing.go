@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"uuid"
 
 	"github.com/moldau/moldau/streams/serde"
 )
@@ -19,8 +20,7 @@ type schemaID struct {
 
 func (id schemaID) String() string {
 	if id.isGUID {
-		g := id.guid
-		return fmt.Sprintf("%x-%x-%x-%x-%x", g[:4], g[4:6], g[6:8], g[8:10], g[10:])
+		return uuid.UUID(id.guid).String()
 	}
 	return strconv.FormatUint(uint64(id.number), 10)
 }

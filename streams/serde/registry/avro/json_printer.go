@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"uuid"
 )
 
 // printer converts Avro's binary encoding to JSON. After an error it reads only zeros. A node is a
@@ -160,7 +161,7 @@ func (p *printer) printBytes(n *node, b []byte) {
 		}
 		p.out = append(p.out, text...)
 	case "uuid": // logical is set only if it is valid, so b is a fixed of 16 bytes
-		p.out = fmt.Appendf(p.out, `"%x-%x-%x-%x-%x"`, b[:4], b[4:6], b[6:8], b[8:10], b[10:])
+		p.out = appendQuoted(p.out, uuid.UUID(b).String())
 	case "duration":
 		p.out = appendQuoted(p.out, formatDuration(b))
 	default:
