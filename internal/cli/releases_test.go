@@ -77,7 +77,10 @@ func TestDryRunChangesNothingOnTheFirstRelease(t *testing.T) {
 	s.mustRun("", "topic", "delete", "orders")
 	s.mustRun("", "topic", "create", "orders")
 	s.mustRun("new\n", "produce", "orders")
-	s.expectOutput("topic undelete orders --replace --dry-run", 0, "(?s)would restore.*were not checked")
+	r := s.run("", "topic", "undelete", "orders", "--replace", "--dry-run")
+	if r.code != exitFailed || !strings.Contains(r.stderr, "earlier release, which cannot check a restore") {
+		t.Errorf("the dry run exits with %d:\n%s%s", r.code, r.stdout, r.stderr)
+	}
 	s.expectOutput("consume orders --until end", 0, "^new\n")
 }
 
@@ -102,9 +105,6 @@ func TestBrokerRefusesAChangeWithAnUnknownField(t *testing.T) {
 	err = send(adminop.ChangeMirror.Request(create), `"onlyCheck":true`)
 	if err == nil || !strings.Contains(err.Error(), `unknown field "onlyCheck"`) {
 		t.Errorf("a change with an unknown field gives %v", err)
-	}
-	if err := send(adminop.ChangeMirror.Request(create), `"onlyCheck":false`); err != nil {
-		t.Errorf("a change with an unset field gives %v", err)
 	}
 	if err := send(adminop.ListDeleted.Request(wire.ListDeletedRequest{Topics: []string{"t"}}), `"more":1`); err != nil {
 		t.Errorf("a read with an unknown field gives %v", err)

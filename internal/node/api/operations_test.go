@@ -229,7 +229,7 @@ An operation travels in tagged field 10000 of [DescribeCluster](protocol.md#desc
 request in JSON. The response has JSON in the same field, and any binary data in field 10001. A failure sets the error
 message of DescribeCluster. Apache Kafka ignores the field, and the command then manages without or says that it needs Moldau.
 
-A broker refuses an operation that changes something if the request sets a field that the broker does not know.
+A broker refuses an operation that changes something if the request has a field that the broker does not know.
 It ignores such a field in an operation that only reads.
 
 | Operation | What it does | Permissions | Served by |

@@ -6,25 +6,17 @@ import (
 )
 
 func TestUnmarshalStrict(t *testing.T) {
-	for unknown, isSet := range map[string]bool{
-		`null`: false, `false`: false, `0`: false, `""`: false, `[]`: false, `{}`: false, `{"a":0}`: false,
-		`true`: true, `-1`: true, `"0"`: true, `[0]`: true, `{"a":1}`: true,
-	} {
-		for _, encoded := range []string{
-			`{"n":9007199254740993,"list":[{"m":{"k":""}}],"new":` + unknown + `}`,
-			`{"n":9007199254740993,"list":[{"m":{"k":""},"new":` + unknown + `}]}`,
-		} {
-			var request struct {
-				N    int64
-				List []struct{ M map[string]string }
-			}
-			err := UnmarshalStrict([]byte(encoded), &request)
-			switch {
-			case isSet && !errors.Is(err, ErrUnknownField):
-				t.Errorf("%s is not refused: %v", encoded, err)
-			case !isSet && (err != nil || request.N != 9007199254740993 || len(request.List[0].M) != 1):
-				t.Errorf("%s is decoded as %+v, %v", encoded, request, err)
-			}
+	var request struct {
+		N    int64
+		List []struct{ M map[string]string }
+	}
+	err := UnmarshalStrict([]byte(`{"n":9007199254740993,"list":[{"m":{"k":""}}]}`), &request)
+	if err != nil || request.N != 9007199254740993 || len(request.List[0].M) != 1 {
+		t.Errorf("a known request is decoded as %+v, %v", request, err)
+	}
+	for _, unknown := range []string{`{"n":1,"new":true}`, `{"new":false}`, `{"list":[{"m":{},"new":[0]}]}`} {
+		if err := UnmarshalStrict([]byte(unknown), &request); !errors.Is(err, ErrUnknownField) {
+			t.Errorf("%s is not refused: %v", unknown, err)
 		}
 	}
 	for _, malformed := range []string{``, `{`, `{}}`, `{} {}`, `{"n":"x"}`} {
