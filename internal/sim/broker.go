@@ -43,11 +43,11 @@ type broker struct {
 	shareSequence int64       // of its latest request to the share coordinator
 	markers       markerPause // holds back markers, so that a snapshot of all offsets splits no transaction
 
-	directory   *partition.Directory
-	flusher     *partition.Flusher     // never run: each replica schedules its own syncs as events
-	groupCommit *partition.GroupCommit // nor is this run
-	stats       partition.TopicStats
-	store       *memstore.Store // nil without tiered storage
+	directory     *partition.Directory
+	flusher       *partition.Flusher       // never run: each replica schedules its own syncs as events
+	journalWriter *partition.JournalWriter // nor is this run
+	stats         partition.TopicStats
+	store         *memstore.Store // nil without tiered storage
 
 	isrCheckPending bool
 }

@@ -24,9 +24,9 @@ func (b *broker) openJournal() {
 	if err == nil {
 		err = journal.Discard(fsys, b.directory.Path)
 	}
-	b.groupCommit = partition.NewGroupCommit(b.directory, fsys, b.flusher)
+	b.journalWriter = partition.NewJournalWriter(b.directory, fsys, b.flusher)
 	if err == nil {
-		err = b.groupCommit.Open(context.Background(), fsys.RingBytes(b.directory.Path))
+		err = b.journalWriter.Open(context.Background(), fsys.RingBytes(b.directory.Path))
 	}
 	b.failOnJournal(err)
 }
@@ -63,13 +63,13 @@ func (r *localReplica) sync() {
 	}
 	usesJournal := b.scheduler.chance(0.9)
 	if usesJournal {
-		b.groupCommit.Commit(waiting)
+		b.journalWriter.Commit(waiting)
 	}
 	if !b.dead && (!usesJournal || r.log.Durable() < r.log.End()) {
 		r.failOn(r.Flush(), "sync")
 	}
-	if used, size := b.groupCommit.Journal.Usage(); used > size/2 && b.scheduler.chance(0.2) {
-		b.failOnJournal(b.groupCommit.Journal.Checkpoint(flushAll))
+	if used, size := b.journalWriter.Journal.Usage(); used > size/2 && b.scheduler.chance(0.2) {
+		b.failOnJournal(b.journalWriter.Journal.Checkpoint(flushAll))
 	}
 }
 

@@ -66,7 +66,7 @@ func (b *broker) ensureReplica(id ident.TopicID, tp moldau.TopicPartition) *loca
 	if d.logs[tp] == nil {
 		d.created++
 		logID := journal.LogID{Topic: id, Partition: tp.Partition}
-		b.failOnJournal(b.groupCommit.Journal.Forget(logID))
+		b.failOnJournal(b.journalWriter.Journal.Forget(logID))
 		d.logs[tp] = &storedLog{id: logID, dir: fmt.Sprintf("/%v.%d", tp, d.created), logStart: -1}
 	}
 	r := &localReplica{

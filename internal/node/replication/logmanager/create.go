@@ -72,7 +72,7 @@ func (lm *Manager) purgeEarlierLogs(d *logDir, partitions map[moldau.TopicPartit
 	for tp, id := range partitions {
 		ids = append(ids, journal.LogID{Topic: id, Partition: tp.Partition})
 	}
-	if err := d.groupCommit.Journal.Forget(ids...); err != nil {
+	if err := d.journalWriter.Journal.Forget(ids...); err != nil {
 		return err
 	}
 	return lm.purgeStaleCheckpoints(d, partitions)

@@ -70,7 +70,7 @@ func (lm *Manager) runJournal(ctx context.Context, d *logDir) {
 			return
 		}
 	}
-	d.groupCommit.Run(ctx.Done())
+	d.journalWriter.Run(ctx.Done())
 }
 
 // openJournal fails if the disk is nearly full or has failed, which the monitor reports.
@@ -78,7 +78,7 @@ func (lm *Manager) openJournal(ctx context.Context, d *logDir, ringBytes int64) 
 	if d.handle.Failure() != nil || d.handle.Space().Level >= partition.SpaceThrottled {
 		return false
 	}
-	err := d.groupCommit.Open(ctx, ringBytes)
+	err := d.journalWriter.Open(ctx, ringBytes)
 	if err != nil && ctx.Err() == nil {
 		lm.logger.Warn("cannot open the journal; small writes are slower until it can be opened",
 			"directory", d.path, "error", err)

@@ -437,7 +437,7 @@ func (lm *Manager) maybeAssignDirectory(p *partition.Partition, in *logDir, assi
 // prepareDestination writes p's checkpoint entries and manifest entry in d before p moves there.
 // The manifest is the file that lists a directory's partitions.
 func (lm *Manager) prepareDestination(d *logDir, p *partition.Partition, log *commitlog.Log) error {
-	if err := d.groupCommit.Journal.Forget(p.JournalID()); err != nil { // p may have been there before
+	if err := d.journalWriter.Journal.Forget(p.JournalID()); err != nil { // p may have been there before
 		return err
 	}
 	lm.checkpointMu.Lock()

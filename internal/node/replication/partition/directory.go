@@ -23,10 +23,10 @@ type Directory struct {
 	// Faulted.
 	Tier func(*Partition)
 
-	groupCommit *GroupCommit // nil without a journal
-	failure     atomic.Pointer[error]
-	space       atomic.Pointer[Space] // latest measurement
-	written     atomic.Int64          // record bytes appended since that measurement
+	journalWriter *JournalWriter // nil without a journal
+	failure       atomic.Pointer[error]
+	space         atomic.Pointer[Space] // latest measurement
+	written       atomic.Int64          // record bytes appended since that measurement
 }
 
 // NewDirectory returns a directory that is online.

@@ -116,7 +116,7 @@ func (d *testDir) run() (stop func()) {
 	stopped := make(chan struct{})
 	var running sync.WaitGroup
 	running.Go(func() { d.flusher.Run(stopped, func() { d.checkpoints++ }) })
-	if g := d.logDir.groupCommit; g != nil {
+	if g := d.logDir.journalWriter; g != nil {
 		running.Go(func() { g.Run(stopped) })
 	}
 	return func() { close(stopped); running.Wait() }

@@ -17,21 +17,21 @@ const (
 	erasePause    = 50 * time.Millisecond // between its steps, for the commits
 )
 
-func (g *GroupCommit) runCheckpoints(stop <-chan struct{}) {
-	clock := g.flusher.env.Clock
+func (w *JournalWriter) runCheckpoints(stop <-chan struct{}) {
+	clock := w.flusher.env.Clock
 	timer := clock.NewTimer(checkpointInterval)
 	defer timer.Stop()
 	for {
 		select {
 		case <-timer.C():
-		case <-g.checkpointDue:
-			if used, size := g.Journal.Usage(); used <= size/2 { // the signal is from before the last checkpoint
+		case <-w.checkpointDue:
+			if used, size := w.Journal.Usage(); used <= size/2 { // the signal is from before the last checkpoint
 				continue
 			}
 		case <-stop:
 			return
 		}
-		if g.checkpoint() == nil {
+		if w.checkpoint() == nil {
 			timer.Reset(env.UntilTick(clock, checkpointInterval))
 			continue
 		}
@@ -47,30 +47,30 @@ func (g *GroupCommit) runCheckpoints(stop <-chan struct{}) {
 }
 
 // checkpoint flushes the logs that have entries in the journal, and frees the ring.
-func (g *GroupCommit) checkpoint() error {
-	return g.Journal.Checkpoint(func(logs []*commitlog.Log) error {
-		used, _ := g.Journal.Usage()
-		g.flusher.flushLogs(logs, used) // the journal sees which of them are flushed
-		return g.dir.Failure()
+func (w *JournalWriter) checkpoint() error {
+	return w.Journal.Checkpoint(func(logs []*commitlog.Log) error {
+		used, _ := w.Journal.Usage()
+		w.flusher.flushLogs(logs, used) // the journal sees which of them are flushed
+		return w.dir.Failure()
 	})
 }
 
-func (g *GroupCommit) runErasure(stop <-chan struct{}) {
-	clock := g.flusher.env.Clock
+func (w *JournalWriter) runErasure(stop <-chan struct{}) {
+	clock := w.flusher.env.Clock
 	timer := clock.NewTimer(env.UntilTick(clock, eraseInterval))
 	defer timer.Stop()
-	mark := g.Journal.Freed()
+	mark := w.Journal.Freed()
 	for {
 		select {
 		case <-timer.C():
 		case <-stop:
 			return
 		}
-		if hasMore, _ := g.Journal.Erase(mark); hasMore { // the directory itself notices a full or failed disk
+		if hasMore, _ := w.Journal.Erase(mark); hasMore { // the directory itself notices a full or failed disk
 			timer.Reset(erasePause)
 			continue
 		}
-		mark = g.Journal.Freed()
+		mark = w.Journal.Freed()
 		timer.Reset(env.UntilTick(clock, eraseInterval))
 	}
 }

@@ -10,7 +10,7 @@
 // becomes gone when it is removed from the broker.
 //
 // For a durable topic, which is the default, records are neither acknowledged nor readable before they are on
-// disk. Each log directory has a GroupCommit, which puts small appends there through a journal, and a Flusher,
+// disk. Each log directory has a JournalWriter, which puts small appends there through a journal, and a Flusher,
 // which syncs the logs themselves. Topics that opt out are flushed in the background.
 //
 // An online partition is the leader or a follower (role.go). The leader learns its followers'
@@ -107,7 +107,7 @@ type Partition struct {
 	watchers   watchers
 	holds      queueHolds
 	unverified atomic.Bool // the log is from lost metadata, and has not been compared with a leader's
-	// awaitsCommit is set while the partition is in the queue of a GroupCommit.
+	// awaitsCommit is set while the partition is in the queue of a JournalWriter.
 	awaitsCommit atomic.Bool
 	hasCopied    atomic.Bool // since its last sync, the follower has received records that were already committed
 	// faults holds damage that leaves the partition online.

@@ -20,7 +20,7 @@ import (
 // openJournal gives the directory a journal. It must precede run.
 func (d *testDir) openJournal(ringBytes int64) {
 	d.t.Helper()
-	g := NewGroupCommit(d.logDir, d.watched, d.flusher)
+	g := NewJournalWriter(d.logDir, d.watched, d.flusher)
 	if err := g.Open(d.t.Context(), ringBytes); err != nil {
 		d.t.Fatal(err)
 	}
@@ -258,7 +258,7 @@ func TestAcksOneWaitsForTheLeadersDisk(t *testing.T) {
 
 // With concurrent appends to many logs and a ring that is often full, each append completes only after it is
 // durable.
-func TestGroupCommitUnderLoad(t *testing.T) {
+func TestJournalWriterUnderLoad(t *testing.T) {
 	s := syncedSettings()
 	d := newTestDir(t, 40, s)
 	d.openJournal(64 << 10)

@@ -20,10 +20,10 @@ const (
 	loneBytes = 128 << 10
 )
 
-// GroupCommit makes the small appends of a log directory durable through its journal. While one commit is
+// JournalWriter makes the small appends of a log directory durable through its journal. While one commit is
 // being written, the logs that gain records wait for the next, so the busier the directory, the more appends
 // share a write.
-type GroupCommit struct {
+type JournalWriter struct {
 	Journal *journal.Journal
 
 	dir     *Directory
@@ -45,56 +45,56 @@ type GroupCommit struct {
 	appends    []journal.Append
 }
 
-// NewGroupCommit gives dir a journal. Its logs are synced in place until Open has succeeded. flusher must be
+// NewJournalWriter gives dir a journal. Its logs are synced in place until Open has succeeded. flusher must be
 // that of dir, and the caller must call Run.
-func NewGroupCommit(dir *Directory, fsys env.FS, flusher *Flusher) *GroupCommit {
-	g := &GroupCommit{
+func NewJournalWriter(dir *Directory, fsys env.FS, flusher *Flusher) *JournalWriter {
+	w := &JournalWriter{
 		Journal:       journal.New(fsys, dir.Path),
 		dir:           dir,
 		flusher:       flusher,
 		wake:          env.NewSignal(),
 		checkpointDue: env.NewSignal(),
 	}
-	dir.groupCommit = g
-	flusher.journal = g.Journal
-	return g
+	dir.journalWriter = w
+	flusher.journal = w.Journal
+	return w
 }
 
 // Open opens the journal, as journal.Journal.Open does.
-func (g *GroupCommit) Open(ctx context.Context, newRingBytes int64) error {
+func (w *JournalWriter) Open(ctx context.Context, newRingBytes int64) error {
 	var key [8]byte
-	g.flusher.env.Rand(key[:])
-	err := g.Journal.Open(ctx, binary.BigEndian.Uint64(key[:]), newRingBytes)
-	g.isOpen.Store(err == nil)
+	w.flusher.env.Rand(key[:])
+	err := w.Journal.Open(ctx, binary.BigEndian.Uint64(key[:]), newRingBytes)
+	w.isOpen.Store(err == nil)
 	return err
 }
 
 // Run commits and checkpoints until stop is closed. Logs that still wait then are synced when they are closed.
-func (g *GroupCommit) Run(stop <-chan struct{}) {
+func (w *JournalWriter) Run(stop <-chan struct{}) {
 	var running sync.WaitGroup
-	g.flusher.env.Spawn(&running, "journal erasure", func() { g.runErasure(stop) })
-	g.flusher.env.Spawn(&running, "journal checkpoints", func() { g.runCheckpoints(stop) })
-	g.runCommits(stop)
+	w.flusher.env.Spawn(&running, "journal erasure", func() { w.runErasure(stop) })
+	w.flusher.env.Spawn(&running, "journal checkpoints", func() { w.runCheckpoints(stop) })
+	w.runCommits(stop)
 	running.Wait()
-	g.finishing.Wait()
+	w.finishing.Wait()
 }
 
 // requestSync makes the log's records durable as soon as possible, through the journal or in place.
 func (p *Partition) requestSync() {
-	g, log := p.LogDir().groupCommit, p.log.Load()
-	canCommit := g != nil && g.isOpen.Load() && log != nil
+	w, log := p.LogDir().journalWriter, p.log.Load()
+	canCommit := w != nil && w.isOpen.Load() && log != nil
 	if !canCommit || log.UnsyncedBytes() > int64(p.journalBytesMax(loneBytes)) {
 		p.flusher.enqueue(p)
 		return
 	}
-	g.gather.waiting.Add(1)
+	w.gather.waiting.Add(1)
 	if p.awaitsCommit.Swap(true) {
 		return
 	}
-	g.mu.Lock()
-	g.mu.queue = append(g.mu.queue, p)
-	g.mu.Unlock()
-	g.wake.Notify()
+	w.mu.Lock()
+	w.mu.queue = append(w.mu.queue, p)
+	w.mu.Unlock()
+	w.wake.Notify()
 }
 
 // journalBytesMax returns how many of the log's bytes a commit may copy, if it has spare bytes for a log that is
@@ -106,64 +106,64 @@ func (p *Partition) journalBytesMax(spare int) int {
 	return max(spare, smallBytes)
 }
 
-func (g *GroupCommit) runCommits(stop <-chan struct{}) {
+func (w *JournalWriter) runCommits(stop <-chan struct{}) {
 	var waiting []*Partition
 	commitWaiting := func() {
-		g.mu.Lock()
-		waiting, g.mu.queue = g.mu.queue, waiting[:0]
-		g.mu.Unlock()
+		w.mu.Lock()
+		waiting, w.mu.queue = w.mu.queue, waiting[:0]
+		w.mu.Unlock()
 		for rest := waiting; len(rest) > 0; {
-			rest = g.Commit(rest)
+			rest = w.Commit(rest)
 		}
 		clear(waiting)
 	}
 	for {
 		select {
-		case <-g.wake:
+		case <-w.wake:
 		case <-stop:
 			return
 		}
-		g.mu.Lock()
-		isWanted := len(g.mu.queue) > 0 // the last commit may have taken those that sent the signal
-		g.mu.Unlock()
+		w.mu.Lock()
+		isWanted := len(w.mu.queue) > 0 // the last commit may have taken those that sent the signal
+		w.mu.Unlock()
 		if isWanted {
-			g.gather.run(g.flusher.env.Clock, env.Pause, commitWaiting)
+			w.gather.run(w.flusher.env.Clock, env.Pause, commitWaiting)
 		}
 	}
 }
 
 // Commit makes the first of some partitions durable with one write, and returns the others. It hands those to
 // the flusher that the journal does not take. Only Run calls it, or else a simulator.
-func (g *GroupCommit) Commit(ps []*Partition) (rest []*Partition) {
-	rest = g.plan(ps)
-	defer clear(g.committing)
-	defer clear(g.appends)
-	start := g.flusher.env.Clock.Now()
-	if err := g.Journal.Commit(g.appends); err != nil {
-		g.dir.Fail(err)
+func (w *JournalWriter) Commit(ps []*Partition) (rest []*Partition) {
+	rest = w.plan(ps)
+	defer clear(w.committing)
+	defer clear(w.appends)
+	start := w.flusher.env.Clock.Now()
+	if err := w.Journal.Commit(w.appends); err != nil {
+		w.dir.Fail(err)
 	}
-	g.flusher.observeSync(start)
-	for i, p := range g.committing {
-		switch a := g.appends[i]; {
-		case g.dir.Failure() != nil:
-			p.Fail(g.dir.Failure())
+	w.flusher.observeSync(start)
+	for i, p := range w.committing {
+		switch a := w.appends[i]; {
+		case w.dir.Failure() != nil:
+			p.Fail(w.dir.Failure())
 		case a.IsCommitted:
-			g.finish(p, a.Log)
+			w.finish(p, a.Log)
 		default:
 			p.flusher.enqueue(p)
 		}
 	}
-	if used, size := g.Journal.Usage(); used > size/2 {
-		g.checkpointDue.Notify()
+	if used, size := w.Journal.Usage(); used > size/2 {
+		w.checkpointDue.Notify()
 	}
 	return rest
 }
 
 // finish tells p that its records are durable. It does not wait for p's mutex, which a move or a roll holds
 // during slow I/O, perhaps on another disk.
-func (g *GroupCommit) finish(p *Partition, log *commitlog.Log) {
+func (w *JournalWriter) finish(p *Partition, log *commitlog.Log) {
 	if !p.mu.TryLock() {
-		g.flusher.env.Spawn(&g.finishing, "finish a commit", func() { _ = p.finishFlush(log, nil /* err */) })
+		w.flusher.env.Spawn(&w.finishing, "finish a commit", func() { _ = p.finishFlush(log, nil /* err */) })
 		return
 	}
 	toNotify := p.finishFlushLocked(log, nil /* err */)
@@ -171,9 +171,9 @@ func (g *GroupCommit) finish(p *Partition, log *commitlog.Log) {
 	p.notify(toNotify)
 }
 
-// plan fills g.committing and g.appends with as many of ps as one commit can hold, and returns the others.
-func (g *GroupCommit) plan(ps []*Partition) (rest []*Partition) {
-	g.committing, g.appends = g.committing[:0], g.appends[:0]
+// plan fills w.committing and w.appends with as many of ps as one commit can hold, and returns the others.
+func (w *JournalWriter) plan(ps []*Partition) (rest []*Partition) {
+	w.committing, w.appends = w.committing[:0], w.appends[:0]
 	spare, total := loneBytes, 0
 	for i, p := range ps {
 		if total >= journal.CommitBytesMax/2 { // the logs may gain more before the commit reads them
@@ -187,7 +187,7 @@ func (g *GroupCommit) plan(ps []*Partition) (rest []*Partition) {
 			continue
 		}
 		bytes, bytesMax := int(log.UnsyncedBytes()), p.journalBytesMax(spare)
-		if p.LogDir() != g.dir || bytes > bytesMax {
+		if p.LogDir() != w.dir || bytes > bytesMax {
 			p.flusher.enqueue(p)
 			continue
 		}
@@ -195,8 +195,8 @@ func (g *GroupCommit) plan(ps []*Partition) (rest []*Partition) {
 			spare -= bytes
 		}
 		total += bytes
-		g.committing = append(g.committing, p)
-		g.appends = append(g.appends, journal.Append{ID: p.JournalID(), Log: log, BytesMax: bytesMax})
+		w.committing = append(w.committing, p)
+		w.appends = append(w.appends, journal.Append{ID: p.JournalID(), Log: log, BytesMax: bytesMax})
 	}
 	return nil
 }
@@ -208,8 +208,8 @@ func (p *Partition) JournalID() journal.LogID {
 
 // releaseFromJournal must precede every change of log other than an append or the deletion of segments.
 func (p *Partition) releaseFromJournal(log *commitlog.Log) error {
-	if g := p.LogDir().groupCommit; g != nil {
-		return g.Journal.Release(p.JournalID(), log)
+	if w := p.LogDir().journalWriter; w != nil {
+		return w.Journal.Release(p.JournalID(), log)
 	}
 	return nil
 }
