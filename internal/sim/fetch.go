@@ -64,7 +64,7 @@ func (r *localReplica) fetch(leader *machine, epoch ident.LeaderEpoch, failures 
 		},
 	}
 	apply := func(response replica.FetchResponse) {
-		action := r.HandleFetch(position, response)
+		action := r.HandleFetch(position, response, nil /* commits */)
 		switch action.Kind {
 		case replica.Truncate:
 			b.tracef("truncates %v from %d to %d", r.Name, position.Offset, action.Offset)

@@ -30,8 +30,8 @@ const (
 	responseBytesMax = 1 << 30
 )
 
-// Conn is a connection to another node. It is safe for concurrent use: requests are pipelined, and
-// the other node responds in order.
+// Conn is a connection to another node. Requests are pipelined, and the other node responds in order. It is safe
+// for concurrent use, unless it is from DialExclusive.
 type Conn struct {
 	socket           net.Conn // closing it never blocks, unlike closing a TLS connection
 	stream           net.Conn // socket, or the TLS connection over it
@@ -53,7 +53,11 @@ type Conn struct {
 		err         error // why the connection was closed
 		roundTrips  roundTrips
 	}
-	done chan struct{} // closed when the reader has ended
+	done chan struct{} // closed with the socket
+
+	in       *bufio.Reader
+	isShared bool           // a goroutine of its own reads the responses
+	reading  sync.WaitGroup // that goroutine
 }
 
 // call is a request that awaits its response.
@@ -66,8 +70,9 @@ type call struct {
 	done        chan struct{}
 }
 
+// newConn returns an exclusive connection.
 func newConn(e env.Env, socket, stream net.Conn, addr, clientID string) *Conn {
-	c := &Conn{
+	return &Conn{
 		socket:   socket,
 		stream:   stream,
 		addr:     addr,
@@ -75,9 +80,17 @@ func newConn(e env.Env, socket, stream net.Conn, addr, clientID string) *Conn {
 		clock:    e.Clock,
 		writing:  make(chan struct{}, 1),
 		done:     make(chan struct{}),
+		in:       bufio.NewReaderSize(stream, readBufferBytes),
 	}
-	e.Go("peer connection", c.readLoop) // ends when the socket is closed; Close waits for it
-	return c
+}
+
+// share lets several goroutines await responses.
+func (c *Conn) share(e env.Env) {
+	c.isShared = true
+	e.Spawn(&c.reading, "peer connection", func() { // ends when the socket is closed
+		for c.receive() {
+		}
+	})
 }
 
 // Remote returns the identity that the other node stated when the connection was opened.
@@ -99,7 +112,7 @@ func (c *Conn) isClosed() bool {
 // Close closes the connection and fails the requests in flight. It is idempotent.
 func (c *Conn) Close() {
 	c.fail(net.ErrClosed)
-	<-c.done
+	c.reading.Wait()
 }
 
 // fail closes the socket. Only the first cause is kept.
@@ -107,6 +120,7 @@ func (c *Conn) fail(cause error) {
 	c.mu.Lock()
 	if c.mu.err == nil {
 		c.mu.err = fmt.Errorf("connection to %s: %w", c.addr, cause)
+		close(c.done)
 	}
 	c.mu.Unlock()
 	_ = c.socket.Close() // it may be closed already
@@ -141,6 +155,10 @@ func (c *Conn) RoundTrip(ctx context.Context, key wire.Key, version int16, body,
 	r := &call{flexible: key.Flexible(version) && key != wire.ApiVersions, body: buf, done: make(chan struct{})}
 	if err := c.send(ctx, key, version, body, r); err != nil {
 		return nil, err
+	}
+	if !c.isShared {
+		c.receiveAll(ctx)
+		return r.body, r.err
 	}
 	select {
 	case <-r.done:
@@ -224,13 +242,19 @@ func appendRequestHeader(
 	return dst
 }
 
-// readLoop completes calls until the connection fails, and then fails the remaining ones.
-func (c *Conn) readLoop() {
-	defer close(c.done)
-	in := bufio.NewReaderSize(c.stream, readBufferBytes)
-	var err error
-	for err == nil {
-		err = c.readResponse(in)
+// receiveAll completes the calls of an exclusive connection. A probe may precede that of the caller.
+func (c *Conn) receiveAll(ctx context.Context) {
+	defer context.AfterFunc(ctx, func() { c.fail(context.Cause(ctx)) })()
+	for c.oldestCall() != nil {
+		c.receive()
+	}
+}
+
+// receive completes the oldest call. If the connection fails, it fails all calls and returns false.
+func (c *Conn) receive() (ok bool) {
+	err := c.readResponse(c.in)
+	if err == nil {
+		return true
 	}
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		err = errors.New("closed by the other side")
@@ -243,6 +267,7 @@ func (c *Conn) readLoop() {
 		close(r.done)
 	}
 	c.mu.calls = nil
+	return false
 }
 
 // readResponse reads the response to the oldest call and completes that call.

@@ -69,6 +69,17 @@ type Dialer struct {
 // Every error wraps ErrNotSent. If another node answers, it also wraps ErrWrongCluster or
 // ErrWrongNode.
 func (d *Dialer) Dial(ctx context.Context, addr string, want ident.BrokerID) (*Conn, error) {
+	c, err := d.DialExclusive(ctx, addr, want)
+	if err == nil {
+		c.share(d.Env)
+	}
+	return c, err
+}
+
+// DialExclusive is Dial for a connection on which only one goroutine awaits responses. That goroutine reads them
+// itself, which saves waking it for each. Others may call Send. Done does not report that the other side has closed
+// an idle connection.
+func (d *Dialer) DialExclusive(ctx context.Context, addr string, want ident.BrokerID) (*Conn, error) {
 	c, err := d.dial(ctx, addr, want)
 	if err != nil {
 		return nil, notSentError{fmt.Errorf("cannot connect to %s: %w", describe(want, addr), err)}

@@ -179,13 +179,13 @@ type Append struct {
 	IsCommitted bool
 }
 
-// Commit makes as many of the appends durable as fit into one write. After an error the disk has failed, and
-// the journal must take no further commit.
-func (j *Journal) Commit(appends []Append) error {
+// Commit makes as many of the appends durable as fit into one write, and returns its size. After an error the
+// disk has failed, and the journal must take no further commit.
+func (j *Journal) Commit(appends []Append) (bytes int64, err error) {
 	j.commit.Lock()
 	defer j.commit.Unlock()
 	if j.commit.file == nil {
-		return nil
+		return 0, nil
 	}
 	j.mu.Lock()
 	header := commitHeader{key: j.mu.state.key, sequence: j.mu.next}
@@ -196,21 +196,21 @@ func (j *Journal) Commit(appends []Append) error {
 	buf := j.collectLocked(appends, limit)
 	defer clear(j.commit.tails) // they refer to segments
 	if len(buf) == commitHeaderLen {
-		return nil
+		return 0, nil
 	}
 	buf = header.seal(buf)
-	_, err := j.commit.file.WriteAt(buf, at%size)
+	_, err = j.commit.file.WriteAt(buf, at%size)
 	if err == nil && skipped > 0 { // Erase takes that end of the ring for overwritten
 		_, err = j.commit.file.WriteAt(make([]byte, skipped), size-skipped)
 	}
 	if env.NoSpace(err) { // Btrfs and ZFS need space to overwrite a file
-		return nil
+		return 0, nil
 	}
 	if err == nil {
 		err = j.commit.file.Sync()
 	}
 	if err != nil {
-		return fmt.Errorf("commit to %s: %w", j.commit.file.Name(), err)
+		return 0, fmt.Errorf("commit to %s: %w", j.commit.file.Name(), err)
 	}
 
 	j.mu.Lock()
@@ -224,7 +224,7 @@ func (j *Journal) Commit(appends []Append) error {
 	}
 	j.mu.next++
 	j.mu.head = at + int64(len(buf))
-	return nil
+	return int64(len(buf)), nil
 }
 
 // findSpaceLocked returns where the next commit begins, and how many bytes it may have. A commit never wraps, so

@@ -62,7 +62,8 @@ func (f *fixture) commit(value []byte) bool {
 	_, err = f.log.Append(batch, 1)
 	f.must(err)
 	appends := []Append{{ID: testID, Log: f.log, BytesMax: CommitBytesMax}}
-	f.must(f.Commit(appends))
+	_, err = f.Commit(appends)
+	f.must(err)
 	return appends[0].IsCommitted
 }
 

@@ -99,7 +99,8 @@ func (d *journaled) sync() {
 	for i, l := range d.logs {
 		appends[i] = journal.Append{ID: l.id(), Log: l.Log, BytesMax: 4 << 10}
 	}
-	d.must(d.journal.Commit(appends))
+	_, err := d.journal.Commit(appends)
+	d.must(err)
 	for _, l := range d.logs {
 		l.durable = int(l.Durable())
 	}

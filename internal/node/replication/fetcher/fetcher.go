@@ -60,6 +60,7 @@ type fetcher struct {
 	request     wire.ReplicaFetch
 	response    wire.ReplicaFetchResponse
 	handled     []*entry // the partitions of the current response
+	commits     partition.PendingCommits
 	body, frame []byte
 }
 
@@ -105,7 +106,7 @@ func (f *fetcher) connectAndFetch(ctx context.Context) error {
 	}
 	// The time to connect also counts as a wait for the leader.
 	f.wait.begin(nil /* conn */, f.clock.Now())
-	conn, err := f.manager.opt.Dialer.Dial(ctx, addr, f.id.source)
+	conn, err := f.manager.opt.Dialer.DialExclusive(ctx, addr, f.id.source)
 	if err != nil {
 		return err
 	}
@@ -351,7 +352,7 @@ func (f *fetcher) handleResponse(ctx context.Context, conn *peer.Conn) {
 			Diverging:          r.Diverging.EndOffset >= 0,
 			DivergingEpoch:     r.Diverging.Epoch,
 			DivergingEnd:       r.Diverging.EndOffset,
-		})
+		}, &f.commits)
 		appended += len(action.Records)
 		if isThrottled(e.partition) {
 			throttled += len(r.Records)
@@ -369,6 +370,7 @@ func (f *fetcher) handleResponse(ctx context.Context, conn *peer.Conn) {
 		}
 		f.handled = append(f.handled, e)
 	}
+	f.commits.Perform()
 	clear(f.response.Partitions) // they refer to the frame
 	if throttled > 0 {
 		f.manager.throttle.Record(now, throttled)
@@ -400,6 +402,7 @@ func (f *fetcher) pauseCopies(now time.Time) {
 func (f *fetcher) backOff(ctx context.Context, conn *peer.Conn, e *entry, a replica.Action, now time.Time) {
 	f.delay(e, now, f.limitBackoff(a.Delay))
 	if errors.Is(a.Err, replica.ErrCorruptBatch) {
+		f.commits.Start() // sending may block
 		q := wire.VerifyLogRequest{
 			Topic:    e.key.topic,
 			Index:    e.key.index,

@@ -22,7 +22,7 @@ import (
 func (h *harness) diverge(p *partition.Partition, at moldau.Offset, elections staterecord.Elections) {
 	h.t.Helper()
 	p.BecomeFollower(partition.Leadership{Self: 1, Leader: 2, Epoch: followerEpoch, Elections: elections})
-	p.HandleFetch(h.nextFetch(p), replica.FetchResponse{Diverging: true, DivergingEpoch: 1, DivergingEnd: at})
+	p.HandleFetch(h.nextFetch(p), replica.FetchResponse{Diverging: true, DivergingEpoch: 1, DivergingEnd: at}, nil)
 	if pos := h.nextFetch(p); pos.Offset != at {
 		h.t.Fatalf("next fetch at %d, want %d", pos.Offset, at)
 	}

@@ -75,7 +75,7 @@ func (h *harness) replicate(p *partition.Partition, n int, logStart moldau.Offse
 		}
 		r.Records = append(r.Records, batch...)
 	}
-	if err := errors.Join(p.HandleFetch(pos, r).Err, p.Flush()); err != nil {
+	if err := errors.Join(p.HandleFetch(pos, r, nil).Err, p.Flush()); err != nil {
 		h.t.Fatal(err)
 	}
 	h.nextFetch(p)
@@ -121,7 +121,7 @@ func TestTruncationSurvivesPowerLoss(t *testing.T) {
 			h.replicate(p, 20, 5)
 			h.checkpointAll()
 			recording.Store(true)
-			p.HandleFetch(h.nextFetch(p), tc.r)
+			p.HandleFetch(h.nextFetch(p), tc.r, nil)
 			if pos := h.nextFetch(p); pos.Offset != tc.end || p.HighWatermark() != tc.end {
 				t.Fatalf("next fetch at %d with high watermark %d, want %d", pos.Offset, p.HighWatermark(), tc.end)
 			}
@@ -167,7 +167,7 @@ func TestTruncationsShareCheckpoints(t *testing.T) {
 	open := make(chan struct{})
 	gate.Store(&open)
 	for _, p := range all {
-		p.HandleFetch(h.nextFetch(p), replica.FetchResponse{Diverging: true, DivergingEpoch: 1, DivergingEnd: 1})
+		p.HandleFetch(h.nextFetch(p), replica.FetchResponse{Diverging: true, DivergingEpoch: 1, DivergingEnd: 1}, nil)
 	}
 	elected := all[19] // while its truncation waits for the checkpoint
 	err := elected.BecomeLeader(partition.Leadership{

@@ -147,7 +147,7 @@ func (p *Partition) appendLocked(
 		before := p.HighWatermark()
 		if opts.Sync {
 			leader.RequireSync(res.Last + 1)
-			p.requestSync()
+			p.requestSync(nil /* commits */)
 		}
 		leader.Appended(res.Last+1, p.flusher.env.Clock.Now())
 		toNotify = p.publishHighWatermarkLocked()
@@ -157,7 +157,7 @@ func (p *Partition) appendLocked(
 			toNotify.committed = len(b)
 		}
 		toNotify.appended = len(b)
-		p.requestFlushLocked(int64(len(b)), int64(b.Count()), settings)
+		p.requestFlushLocked(int64(len(b)), int64(b.Count()), nil /* commits */)
 	}
 	if !p.Online() { // another log failed the directory during the write; do not acknowledge
 		return AppendResult{}, toNotify, errcode.KafkaStorageError, p.failureLocked()
@@ -203,7 +203,7 @@ func (p *Partition) writeLocked(
 
 // requestFlushLocked accounts for the appended bytes and records and schedules a flush according to
 // flush.messages and flush.ms. Only appends to durable topics wait for that flush.
-func (p *Partition) requestFlushLocked(bytes, records int64, s *Settings) {
+func (p *Partition) requestFlushLocked(bytes, records int64, commits *PendingCommits) {
 	p.logDir.Load().written.Add(bytes)
 	// The flusher counts the unsynced bytes of the whole directory, and syncs early above its
 	// limit.
@@ -216,9 +216,10 @@ func (p *Partition) requestFlushLocked(bytes, records int64, s *Settings) {
 	p.flusher.requestWriteback(p)
 	if p.syncsEachAppendLocked() {
 		p.mu.unsynced.rolled = false // the journal takes nothing from a new segment before a flush
-		p.requestSync()
+		p.requestSync(commits)
 		return
 	}
+	s := p.settings.Load()
 	p.mu.unsynced.records += records
 	hasReachedCount := !s.durable() && p.mu.unsynced.records >= s.FlushMessages
 	switch {

@@ -8,6 +8,8 @@ import (
 // Directory is the state of a log directory that its partitions share.
 type Directory struct {
 	Path string
+	// IsOnly is set if the node keeps all its data here, including the metadata log.
+	IsOnly bool
 	// Create starts creating the files of a partition that has never been written. It must not
 	// block, and calls Partition.FinishCreate when it is done.
 	Create func(*Partition)

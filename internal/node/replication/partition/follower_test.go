@@ -22,7 +22,7 @@ func newFollower(t *testing.T, s Settings) *harness {
 func TestSyncedFollowerReportsOnlySyncedRecords(t *testing.T) {
 	h, resumed := newFollower(t, syncedSettings()), 0
 	pos, _ := h.NextFetch(1, nil)
-	h.HandleFetch(pos, replica.FetchResponse{Records: h.batch(2, 10)})
+	h.HandleFetch(pos, replica.FetchResponse{Records: h.batch(2, 10)}, nil)
 	if _, err := h.NextFetch(1, func() { resumed++ }); !errors.Is(err, ErrFetchDeferred) {
 		t.Fatalf("got %v before the sync", err)
 	}
@@ -39,7 +39,7 @@ func TestFollowerIgnoresResponseOfEarlierEpoch(t *testing.T) {
 	h := newFollower(t, defaultSettings())
 	pos, _ := h.NextFetch(1, nil)
 	h.BecomeFollower(Leadership{Self: 1, Leader: 3, Epoch: 2})
-	h.HandleFetch(pos, replica.FetchResponse{HighWatermark: 2, Records: h.batch(2, 10)})
+	h.HandleFetch(pos, replica.FetchResponse{HighWatermark: 2, Records: h.batch(2, 10)}, nil)
 	if _, err := h.NextFetch(1, nil); !errors.Is(err, ErrNotFollower) || h.Log().End() != 0 || h.HighWatermark() != 0 {
 		t.Errorf("got %v, and the log ends at offset %d", err, h.Log().End())
 	}
@@ -55,7 +55,7 @@ func TestFollowerDoesNotAllocatePerBatch(t *testing.T) {
 		for i := range batches {
 			records[i*len(b):].SetBaseOffset(pos.Offset + moldau.Offset(i))
 		}
-		h.HandleFetch(pos, replica.FetchResponse{HighWatermark: pos.Offset, Records: records})
+		h.HandleFetch(pos, replica.FetchResponse{HighWatermark: pos.Offset, Records: records}, nil)
 	})
 	if allocs > 5 || h.Log().End() != batches*(runs+1) { // the in-memory file system allocates for each write
 		t.Errorf("%v allocations per response, and the log ends at offset %d", allocs, h.Log().End())
@@ -75,7 +75,7 @@ func (h *harness) fetch(t *testing.T, r replica.FetchResponse) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if a := h.HandleFetch(pos, r); a.Kind == replica.Retry {
+	if a := h.HandleFetch(pos, r, nil); a.Kind == replica.Retry {
 		t.Fatalf("the response was rejected: %v", a.Err)
 	}
 }
@@ -133,7 +133,7 @@ func TestFollowerBacksOffWhileAppendsFail(t *testing.T) {
 	pos, _ := h.NextFetch(1, nil)
 	h.LogDir().UpdateSpace(1<<30, 0, 1<<20)
 	r := replica.FetchResponse{Records: h.batch(2, 10)}
-	first, second := h.HandleFetch(pos, r), h.HandleFetch(pos, r)
+	first, second := h.HandleFetch(pos, r, nil), h.HandleFetch(pos, r, nil)
 	if second.Kind != replica.Retry || second.Delay <= first.Delay {
 		t.Errorf("got %+v and then %+v", first, second)
 	}

@@ -25,16 +25,20 @@ type gatherer struct {
 	window   time.Duration
 }
 
-// run calls commit once the expected appends have arrived, or the time for them is over.
-func (g *gatherer) run(clock env.Clock, pause func(time.Duration), commit func()) {
+// await returns once the expected appends have arrived, or the time for them is over.
+func (g *gatherer) await(clock env.Clock, pause func(time.Duration)) {
 	for range gatherSteps {
 		if g.waiting.Load() >= g.expected || clock.Now().Sub(g.lastEnd) >= g.window {
 			break
 		}
 		pause(g.window / gatherSteps)
 	}
+}
+
+// commit calls write, which commits the waiting appends.
+func (g *gatherer) commit(clock env.Clock, write func()) {
 	committed, start := g.waiting.Swap(0), clock.Now()
-	commit()
+	write()
 	g.lastEnd = clock.Now()
 	g.window = min(g.lastEnd.Sub(start)/gatherShare, gatherMax)
 	g.expected = committed + g.waiting.Load()

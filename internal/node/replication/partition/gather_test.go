@@ -27,13 +27,14 @@ func TestGatherer(t *testing.T) {
 				g.waiting.Add(1)
 			}
 			g.waiting.Store(c.first)
-			g.run(env.Real().Clock, pause, func() {
+			g.await(env.Real().Clock, pause)
+			g.commit(env.Real().Clock, func() {
 				time.Sleep(2 * time.Millisecond)
 				g.waiting.Add(c.during)
 			})
 			time.Sleep(c.idle)
 			g.waiting.Add(1)
-			g.run(env.Real().Clock, pause, func() {})
+			g.await(env.Real().Clock, pause)
 			if pauses != c.wantPauses {
 				t.Errorf("%s: %d pauses, want %d", name, pauses, c.wantPauses)
 			}

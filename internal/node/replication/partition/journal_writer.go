@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/moldau/moldau/internal/core/syncplan"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/journal"
@@ -31,16 +32,20 @@ type JournalWriter struct {
 	isOpen  atomic.Bool
 	gather  gatherer
 
-	finishing sync.WaitGroup // the goroutines of finish
+	helpers sync.WaitGroup // the goroutines of finish, and a caller of perform
 
 	wake          env.Signal // of runCommits
 	checkpointDue env.Signal // of runCheckpoints
 	mu            struct {
 		sync.Mutex
-		queue []*Partition
+		queue        []*Partition
+		disk         syncplan.Disk
+		isRunning    bool
+		isCommitting bool
 	}
 
-	// Only Commit uses these.
+	// These belong to the goroutine that has set mu.isCommitting.
+	taken      []*Partition // from the queue
 	committing []*Partition
 	appends    []journal.Append
 }
@@ -74,27 +79,100 @@ func (w *JournalWriter) Run(stop <-chan struct{}) {
 	var running sync.WaitGroup
 	w.flusher.env.Spawn(&running, "journal erasure", func() { w.runErasure(stop) })
 	w.flusher.env.Spawn(&running, "journal checkpoints", func() { w.runCheckpoints(stop) })
+	w.setRunning(true)
 	w.runCommits(stop)
+	w.setRunning(false)
 	running.Wait()
-	w.finishing.Wait()
+	w.helpers.Wait()
 }
 
-// requestSync makes the log's records durable as soon as possible, through the journal or in place.
-func (p *Partition) requestSync() {
+func (w *JournalWriter) setRunning(isRunning bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.mu.isRunning = isRunning
+}
+
+// HasQuickDisk reports whether the latest commits of the directory's journal have been short.
+func (d *Directory) HasQuickDisk() bool {
+	w := d.journalWriter
+	if w == nil {
+		return false
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.mu.disk.IsQuick(w.flusher.env.Clock.Now())
+}
+
+// requestSync makes the log's records durable as soon as possible, through the journal or in place. commits may
+// be nil.
+func (p *Partition) requestSync(commits *PendingCommits) {
 	w, log := p.LogDir().journalWriter, p.log.Load()
 	canCommit := w != nil && w.isOpen.Load() && log != nil
 	if !canCommit || log.UnsyncedBytes() > int64(p.journalBytesMax(loneBytes)) {
 		p.flusher.enqueue(p)
 		return
 	}
+	if !p.awaitsCommit.Swap(true) {
+		w.mu.Lock()
+		w.mu.queue = append(w.mu.queue, p)
+		w.mu.Unlock()
+	}
+	commits.add(w)
+}
+
+// start has the queued logs committed by runCommits.
+func (w *JournalWriter) start() {
 	w.gather.waiting.Add(1)
-	if p.awaitsCommit.Swap(true) {
+	w.wake.Notify()
+}
+
+// perform commits the queued logs if that is quick, and otherwise calls start.
+//
+// The caller is stuck if the disk hangs. It may serve other directories too, so it only commits on a node that has
+// none. Nor does it while logs are synced in place, because the commit would wait behind their bytes.
+func (w *JournalWriter) perform() {
+	w.mu.Lock()
+	isQuick := w.mu.disk.IsQuick(w.flusher.env.Clock.Now())
+	mayCommit := isQuick && w.dir.IsOnly && w.flusher.inPlace.Load() == 0 && w.beginCommitLocked()
+	w.mu.Unlock()
+	if !mayCommit {
+		w.start()
 		return
 	}
+	defer w.endCommit()
+	w.gather.waiting.Add(1)
+	w.gather.commit(w.flusher.env.Clock, w.commitQueued)
+}
+
+// beginCommitLocked reports whether logs are queued, and it is the caller's turn to commit them. It must then call
+// endCommit.
+func (w *JournalWriter) beginCommitLocked() bool {
+	if !w.mu.isRunning || w.mu.isCommitting || len(w.mu.queue) == 0 {
+		return false
+	}
+	w.mu.isCommitting = true
+	w.helpers.Add(1)
+	return true
+}
+
+func (w *JournalWriter) endCommit() {
 	w.mu.Lock()
-	w.mu.queue = append(w.mu.queue, p)
+	defer w.mu.Unlock()
+	w.mu.isCommitting = false
+	if len(w.mu.queue) > 0 { // runCommits may have found the turn taken
+		w.wake.Notify()
+	}
+	w.helpers.Done()
+}
+
+func (w *JournalWriter) commitQueued() {
+	w.mu.Lock()
+	w.taken, w.mu.queue = w.mu.queue, w.taken[:0]
 	w.mu.Unlock()
-	w.wake.Notify()
+	for rest := w.taken; len(rest) > 0; {
+		rest = w.Commit(rest)
+	}
+	clear(w.taken)
 }
 
 // journalBytesMax returns how many of the log's bytes a commit may copy, if it has spare bytes for a log that is
@@ -107,16 +185,6 @@ func (p *Partition) journalBytesMax(spare int) int {
 }
 
 func (w *JournalWriter) runCommits(stop <-chan struct{}) {
-	var waiting []*Partition
-	commitWaiting := func() {
-		w.mu.Lock()
-		waiting, w.mu.queue = w.mu.queue, waiting[:0]
-		w.mu.Unlock()
-		for rest := waiting; len(rest) > 0; {
-			rest = w.Commit(rest)
-		}
-		clear(waiting)
-	}
 	for {
 		select {
 		case <-w.wake:
@@ -124,10 +192,12 @@ func (w *JournalWriter) runCommits(stop <-chan struct{}) {
 			return
 		}
 		w.mu.Lock()
-		isWanted := len(w.mu.queue) > 0 // the last commit may have taken those that sent the signal
+		mayCommit := w.beginCommitLocked() // the last commit may have taken those that sent the signal
 		w.mu.Unlock()
-		if isWanted {
-			w.gather.run(w.flusher.env.Clock, env.Pause, commitWaiting)
+		if mayCommit {
+			w.gather.await(w.flusher.env.Clock, env.Pause)
+			w.gather.commit(w.flusher.env.Clock, w.commitQueued)
+			w.endCommit()
 		}
 	}
 }
@@ -138,11 +208,7 @@ func (w *JournalWriter) Commit(ps []*Partition) (rest []*Partition) {
 	rest = w.plan(ps)
 	defer clear(w.committing)
 	defer clear(w.appends)
-	start := w.flusher.env.Clock.Now()
-	if err := w.Journal.Commit(w.appends); err != nil {
-		w.dir.Fail(err)
-	}
-	w.flusher.observeSync(start)
+	w.write()
 	for i, p := range w.committing {
 		switch a := w.appends[i]; {
 		case w.dir.Failure() != nil:
@@ -159,11 +225,28 @@ func (w *JournalWriter) Commit(ps []*Partition) (rest []*Partition) {
 	return rest
 }
 
+// write commits w.appends, and measures the disk.
+func (w *JournalWriter) write() {
+	start := w.flusher.env.Clock.Now()
+	bytes, err := w.Journal.Commit(w.appends)
+	if err != nil {
+		w.dir.Fail(err)
+	}
+	if bytes == 0 {
+		return
+	}
+	end := w.flusher.env.Clock.Now()
+	w.flusher.SyncDuration.Observe(end.Sub(start))
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.mu.disk.Committed(syncplan.Commit{Bytes: bytes, Duration: end.Sub(start)}, end)
+}
+
 // finish tells p that its records are durable. It does not wait for p's mutex, which a move or a roll holds
 // during slow I/O, perhaps on another disk.
 func (w *JournalWriter) finish(p *Partition, log *commitlog.Log) {
 	if !p.mu.TryLock() {
-		w.flusher.env.Spawn(&w.finishing, "finish a commit", func() { _ = p.finishFlush(log, nil /* err */) })
+		w.flusher.env.Spawn(&w.helpers, "finish a commit", func() { _ = p.finishFlush(log, nil /* err */) })
 		return
 	}
 	toNotify := p.finishFlushLocked(log, nil /* err */)

@@ -255,7 +255,8 @@ func (p *Partition) FinishLoading(log *commitlog.Log, hw moldau.Offset) error {
 		if foundUnsynced {
 			p.scheduleFlushLocked(s.flushInterval())
 			if s.durable() {
-				p.requestSync() // again: an earlier request may have been served before p was online
+				// An earlier request may have been served before p was online.
+				p.requestSync(nil /* commits */)
 			}
 		}
 		if log.Corruption() != nil {

@@ -140,7 +140,8 @@ func TestFollowerRestartsFromTheRemoteLog(t *testing.T) {
 			Code:          res.Code,
 			HighWatermark: res.HighWatermark,
 			LogStart:      res.LogStartOffset,
-		}).Kind
+		}, nil).
+			Kind
 	}
 	if kind := fetch(); kind != replica.Retry {
 		t.Errorf("with outdated metadata, the action is %v", kind)

@@ -124,7 +124,7 @@ func TestOnlyACopyOfABacklogWaitsForTheWriteback(t *testing.T) {
 				pos, _ := h.NextFetch(2, nil)
 				b := h.batch(1, copyBacklogMax)
 				b.SetLeaderEpoch(2)
-				h.HandleFetch(pos, replica.FetchResponse{HighWatermark: 1 + moldau.Offset(lag), Records: b})
+				h.HandleFetch(pos, replica.FetchResponse{HighWatermark: 1 + moldau.Offset(lag), Records: b}, nil)
 				resumed := make(chan bool, 1)
 				_, err := h.NextFetch(2, func() { resumed <- true })
 				release()
