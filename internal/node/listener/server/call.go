@@ -18,6 +18,8 @@ type Call struct {
 	Arrived  time.Time
 	// BlockedAt is when the handler first called PrepareToBlock, or zero.
 	BlockedAt time.Time
+	// BeforeBlocking may be set by the handler, and is called by PrepareToBlock.
+	BeforeBlocking func()
 	// Operation is set by the handler if the request carries one of Moldau's own operations.
 	Operation string
 	// Groups are those of the login under which the request has arrived. They are no part of Peer, because a
@@ -132,6 +134,9 @@ func (c *Call) AllowIdle(d time.Duration) {
 // PrepareToBlock must be called by a handler before it blocks. It flushes the buffered responses
 // and returns a channel that is closed when the connection closes.
 func (c *Call) PrepareToBlock() (closed <-chan struct{}) {
+	if c.BeforeBlocking != nil {
+		c.BeforeBlocking()
+	}
 	if c.conn == nil {
 		return nil
 	}

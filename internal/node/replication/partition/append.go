@@ -147,7 +147,7 @@ func (p *Partition) appendLocked(
 		before := p.HighWatermark()
 		if opts.Sync {
 			leader.RequireSync(res.Last + 1)
-			p.requestSync(nil /* commits */)
+			p.requestSync(opts.Commits)
 		}
 		leader.Appended(res.Last+1, p.flusher.env.Clock.Now())
 		toNotify = p.publishHighWatermarkLocked()
@@ -157,7 +157,7 @@ func (p *Partition) appendLocked(
 			toNotify.committed = len(b)
 		}
 		toNotify.appended = len(b)
-		p.requestFlushLocked(int64(len(b)), int64(b.Count()), nil /* commits */)
+		p.requestFlushLocked(int64(len(b)), int64(b.Count()), opts.Commits)
 	}
 	if !p.Online() { // another log failed the directory during the write; do not acknowledge
 		return AppendResult{}, toNotify, errcode.KafkaStorageError, p.failureLocked()

@@ -5,7 +5,7 @@ import "slices"
 // PendingCommits lets a series of appends, such as those of one request, share a commit of each journal. The first
 // would otherwise start a commit by itself, and the others would have to wait for the next.
 //
-// The owner must call Start or Perform after its last append, also if that has failed, and before it blocks.
+// The owner must call one of its methods after its last append, also if that has failed, and before it blocks.
 // The zero value is ready to use.
 type PendingCommits struct{ writers []*JournalWriter }
 
@@ -25,6 +25,17 @@ func (c *PendingCommits) Start() { c.finish((*JournalWriter).start) }
 // Perform is Start, but commits on the calling goroutine if the disk is quick and the journal is idle. That saves
 // waking two threads. The caller must hold no lock.
 func (c *PendingCommits) Perform() { c.finish((*JournalWriter).perform) }
+
+// PerformIfAlone is Perform if the caller seems to be the only writer, and otherwise Start.
+func (c *PendingCommits) PerformIfAlone() {
+	c.finish(func(w *JournalWriter) {
+		if w.gather.isAlone() {
+			w.perform()
+		} else {
+			w.start()
+		}
+	})
+}
 
 func (c *PendingCommits) finish(commit func(*JournalWriter)) {
 	for _, w := range c.writers {
