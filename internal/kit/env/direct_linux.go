@@ -22,14 +22,44 @@ func DirectReader(f File) io.ReaderAt {
 	if !ok {
 		return f
 	}
-	flags, err := unix.FcntlInt(of.Fd(), unix.F_GETFL, 0)
-	if err == nil {
-		_, err = unix.FcntlInt(of.Fd(), unix.F_SETFL, flags|unix.O_DIRECT)
-	}
-	if err != nil {
+	if setDirect(of, true) != nil {
 		return f
 	}
-	return &directFile{file: of, flags: flags}
+	return &directFile{file: of}
+}
+
+// WriteDirectly makes reads and writes of f bypass the page cache, if the file system allows that in blocks of 4 KiB.
+// Their positions and lengths must then be multiples of that size, in memory from DirectMemory. A write still needs
+// a Sync. f must have at least two blocks, and no other user.
+func WriteDirectly(f File) {
+	of, ok := osFile(f)
+	if !ok || setDirect(of, true) != nil {
+		return
+	}
+	// Some file systems accept the flag and then refuse the access, or demand larger blocks.
+	block := DirectMemory(directAlign)
+	_, err := of.ReadAt(block, directAlign)
+	if err == nil {
+		_, err = of.WriteAt(block, directAlign)
+	}
+	if errors.Is(err, unix.EINVAL) { // any other error recurs with the first write
+		_ = setDirect(of, false) // removing the flag cannot fail
+	}
+}
+
+func setDirect(f OSFile, isDirect bool) error {
+	return withDescriptor(f.File, "set direct access", func(fd int) error {
+		flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFL, 0)
+		if err != nil {
+			return err
+		}
+		flags &^= unix.O_DIRECT
+		if isDirect {
+			flags |= unix.O_DIRECT
+		}
+		_, err = unix.FcntlInt(uintptr(fd), unix.F_SETFL, flags)
+		return err
+	})
 }
 
 // osFile unwraps f to its underlying OSFile, if it has one.
@@ -48,7 +78,6 @@ func osFile(f File) (OSFile, bool) {
 
 type directFile struct {
 	file     OSFile
-	flags    int // without O_DIRECT
 	buf      []byte
 	buffered bool // O_DIRECT failed, so reads use the page cache
 }
@@ -62,7 +91,7 @@ func (f *directFile) ReadAt(p []byte, off int64) (int, error) {
 	}
 	b, err := readDirect(int(f.file.Fd()), f.buf, off, len(p))
 	if errors.Is(err, unix.EINVAL) { // fcntl accepted O_DIRECT but the file system does not
-		_, _ = unix.FcntlInt(f.file.Fd(), unix.F_SETFL, f.flags)
+		_ = setDirect(f.file, false) // removing the flag cannot fail
 		f.buffered = true
 		return f.file.ReadAt(p, off)
 	}
@@ -105,9 +134,20 @@ func allocAligned(n, align int) []byte {
 // hugePage is the huge page size of common processors.
 const hugePage = 2 << 20
 
+// DirectMemory returns n bytes that are aligned for direct access. From 1 MiB on, they lie in huge pages if
+// possible, so that the device transfers one contiguous piece of memory instead of hundreds of small pages.
+func DirectMemory(n int) []byte {
+	if n < hugePage/2 {
+		return allocAligned(n, directAlign)
+	}
+	b := allocAligned(max(n, hugePage), hugePage)
+	_ = unix.Madvise(b, unix.MADV_HUGEPAGE) // a hint
+	_ = unix.Madvise(b, unix.MADV_DONTNEED) // the heap may have had small pages there
+	return b[:n]
+}
+
 // DirectBuffer reads from a file with O_DIRECT while other readers keep using the page cache. The
-// zero value is ready to use and allocates 2 MiB on first use, as one huge page if possible, so
-// that the device writes to one contiguous piece of memory instead of 512 small pages.
+// zero value is ready to use and allocates 2 MiB on first use.
 type DirectBuffer struct{ page []byte }
 
 // Load reads n bytes of f at off, or as many as fit in the buffer. The result is valid until the
@@ -119,9 +159,7 @@ func (d *DirectBuffer) Load(f File, off int64, n int) (b []byte, err error) {
 		return nil, errors.ErrUnsupported
 	}
 	if d.page == nil {
-		d.page = allocAligned(hugePage, hugePage)
-		_ = unix.Madvise(d.page, unix.MADV_HUGEPAGE) // a hint
-		_ = unix.Madvise(d.page, unix.MADV_DONTNEED) // the heap may have had small pages there
+		d.page = DirectMemory(hugePage)
 	}
 	// A goroutine woken by the network poller runs on the polling thread. If that thread blocks on
 	// the disk, all connections stall. Yielding makes the runtime start another thread.

@@ -10,6 +10,12 @@ import (
 // DirectReader returns f, because direct I/O is not supported on this platform.
 func DirectReader(f File) io.ReaderAt { return f }
 
+// WriteDirectly does nothing on this platform. On Linux it makes a file bypass the page cache.
+func WriteDirectly(File) {}
+
+// DirectMemory returns n bytes. On Linux they are aligned for WriteDirectly.
+func DirectMemory(n int) []byte { return make([]byte, n) }
+
 // Resident returns true, because page cache residency is unknown on this platform.
 func Resident(File, int64, int) bool { return true }
 

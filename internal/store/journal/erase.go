@@ -28,11 +28,11 @@ func (j *Journal) Erase(mark int64) (hasMore bool, err error) {
 		return false, nil
 	}
 	position := (from + size) % size
-	n := min(eraseStepBytes, mark-from, size-position)
-	found := make([]byte, n)
+	n := min(eraseStepBytes, commitBytesMax(size), mark-from, size-position)
+	found := j.bufferLocked(n)
 	_, err = j.commit.file.ReadAt(found, position)
-	if zeros := make([]byte, n); err == nil && !bytes.Equal(found, zeros) {
-		if _, err = j.commit.file.WriteAt(zeros, position); err == nil {
+	if err == nil && len(bytes.TrimLeft(found, "\x00")) > 0 {
+		if err = j.writeZerosLocked(position, n); err == nil {
 			err = j.commit.file.Sync()
 		}
 	}

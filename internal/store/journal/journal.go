@@ -50,8 +50,8 @@ type Journal struct {
 	// commit is held from the moment that a commit reads a log until its entries are in mu.held.
 	commit struct {
 		sync.Mutex
-		file  env.File // nil unless the journal is open
-		buf   []byte
+		file  env.File         // nil unless the journal is open; it may bypass the page cache
+		buf   []byte           // for all reads and writes of file; see bufferLocked
 		tails []commitlog.Tail // by the index of their Append
 		// erased is the position, as in mu, up to which Erase has come. It is negative within the earlier runs.
 		erased int64
@@ -118,6 +118,7 @@ func (j *Journal) Open(ctx context.Context, key uint64, newBytes int64) error {
 	if err != nil {
 		return errors.Join(err, f.Close())
 	}
+	env.WriteDirectly(f)
 	j.commit.Lock()
 	defer j.commit.Unlock()
 	j.commit.file = f
@@ -201,7 +202,7 @@ func (j *Journal) Commit(appends []Append) (bytes int64, err error) {
 	buf = header.seal(buf)
 	_, err = j.commit.file.WriteAt(buf, at%size)
 	if err == nil && skipped > 0 { // Erase takes that end of the ring for overwritten
-		_, err = j.commit.file.WriteAt(make([]byte, skipped), size-skipped)
+		err = j.writeZerosLocked(size-skipped, skipped)
 	}
 	if env.NoSpace(err) { // Btrfs and ZFS need space to overwrite a file
 		return 0, nil
@@ -231,17 +232,37 @@ func (j *Journal) Commit(appends []Append) (bytes int64, err error) {
 // the end of the ring is skipped once a large one no longer fits there.
 func (j *Journal) findSpaceLocked() (at, limit int64) {
 	at = j.mu.head
-	limit = min(CommitBytesMax, j.mu.size/4/blockBytes*blockBytes)
+	limit = commitBytesMax(j.mu.size)
 	if left := j.mu.size - at%j.mu.size; left < limit {
 		at += left
 	}
 	return at, max(min(limit, j.mu.freed+j.mu.size-at), 0)
 }
 
+func commitBytesMax(ringBytes int64) int64 {
+	return min(CommitBytesMax, ringBytes/4/blockBytes*blockBytes)
+}
+
+// bufferLocked returns the first n bytes of the buffer, which holds the largest commit.
+func (j *Journal) bufferLocked(n int64) []byte {
+	if j.commit.buf == nil {
+		_, size := j.Usage()
+		j.commit.buf = env.DirectMemory(int(commitBytesMax(size)))
+	}
+	return j.commit.buf[:n]
+}
+
+func (j *Journal) writeZerosLocked(position, n int64) error {
+	zeros := j.bufferLocked(n)
+	clear(zeros)
+	_, err := j.commit.file.WriteAt(zeros, position)
+	return err
+}
+
 // collectLocked returns a commit of at most limit bytes, whose header is still blank. It marks the appends that
 // are durable already.
 func (j *Journal) collectLocked(appends []Append, limit int64) []byte {
-	buf := slices.Grow(j.commit.buf[:0], blockBytes)[:commitHeaderLen]
+	buf := j.bufferLocked(commitHeaderLen)
 	j.commit.tails = slices.Grow(j.commit.tails[:0], len(appends))[:len(appends)]
 	for i := range appends {
 		a := &appends[i]
@@ -253,14 +274,12 @@ func (j *Journal) collectLocked(appends []Append, limit int64) []byte {
 		if room <= 0 {
 			continue
 		}
-		buf = slices.Grow(buf, entryHeaderLen+room)
 		batchesAt := len(buf) + entryHeaderLen
 		if tail, ok := a.Log.ReadTail(buf[batchesAt : batchesAt+room]); ok && len(tail.Batches) > 0 {
 			buf = appendEntryHeader(buf, a.ID, tail.Extent)[:batchesAt+len(tail.Batches)]
 			j.commit.tails[i] = tail
 		}
 	}
-	j.commit.buf = buf
 	return buf
 }
 
