@@ -18,15 +18,27 @@ const (
 	stalledWrite = 20 * time.Millisecond
 )
 
+// A journal is crowded if crowdedShare of about the last crowdMemory commits had a log with less than tinyBytes.
+// That ends crowdedFor after the last such commit, because a crowded journal may get no others.
+const (
+	tinyBytes    = 8 << 10
+	crowdedShare = 0.25
+	crowdMemory  = 32
+	crowdedFor   = time.Second
+)
+
 // Disk is what the commits of a journal have shown. The zero value is a slow disk.
 type Disk struct {
 	quickUntil time.Time
+	tinyShare  float64 // a moving average
+	tinyAt     time.Time
 }
 
 // Commit describes a write to the journal.
 type Commit struct {
-	Bytes    int64
-	Duration time.Duration // including the sync
+	Bytes       int64
+	SmallestLog int64         // the fewest bytes that it has of one log
+	Duration    time.Duration // including the sync
 }
 
 // Committed records a commit that has just ended.
@@ -37,7 +49,16 @@ func (d *Disk) Committed(c Commit, now time.Time) {
 	case c.Duration >= stalledWrite:
 		d.quickUntil = time.Time{}
 	}
+	d.tinyShare -= d.tinyShare / crowdMemory
+	if c.SmallestLog < tinyBytes {
+		d.tinyShare += 1.0 / crowdMemory
+		d.tinyAt = now
+	}
 }
 
 // IsQuick reports whether a commit is expected to be so short that a caller may wait for it.
 func (d *Disk) IsQuick(now time.Time) bool { return now.Before(d.quickUntil) }
+
+func (d *Disk) isCrowded(now time.Time) bool {
+	return d.tinyShare >= crowdedShare && now.Sub(d.tinyAt) < crowdedFor
+}

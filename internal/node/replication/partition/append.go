@@ -300,13 +300,7 @@ func (p *Partition) finishFlushLocked(log *commitlog.Log, err error) (toNotify n
 			p.resumeFetchesLocked()            // a durable topic's follower fetches only after a sync
 		}
 		p.hasCopied.Store(false)
-		remaining := log.UnsyncedBytes()
-		// The flush has synced the difference. Concurrent appends can make that negative.
-		synced := p.flusher.syncedSinceCheckpoint.Add(max(p.mu.unsynced.bytes-remaining, 0))
-		if synced >= p.flusher.unsyncedMax {
-			p.flusher.wakeBackground() // to checkpoint the recovery points
-		}
-		p.setUnsyncedLocked(remaining)
+		p.countSyncedLocked(log.UnsyncedBytes())
 		switch {
 		case err != nil:
 			p.scheduleFlushLocked(flushRetryInterval)
@@ -321,6 +315,18 @@ func (p *Partition) finishFlushLocked(log *commitlog.Log, err error) (toNotify n
 		toNotify.logRestart = p.mu.logRestart != nil
 	}
 	return toNotify
+}
+
+// countSyncedLocked accounts for a sync that has left the log with remaining unsynced bytes.
+func (p *Partition) countSyncedLocked(remaining int64) {
+	if synced := p.mu.unsynced.bytes - remaining; synced > 0 { // concurrent appends can make it negative
+		p.recentlySynced.Store(p.mu.unsynced.lastSynced + synced)
+		p.mu.unsynced.lastSynced = synced
+		if p.flusher.syncedSinceCheckpoint.Add(synced) >= p.flusher.unsyncedMax {
+			p.flusher.wakeBackground() // to checkpoint the recovery points
+		}
+	}
+	p.setUnsyncedLocked(remaining)
 }
 
 // setUnsyncedLocked sets this log's unsynced byte count to n and adjusts the flusher's total.

@@ -12,15 +12,6 @@ import (
 	"github.com/moldau/moldau/internal/store/journal"
 )
 
-// The journal saves device operations, but writes each byte twice. These sizes of a log's unsynced batches
-// decide which costs more. docs/internals/flusher.md has the reasons.
-const (
-	smallBytes = 32 << 10 // always go through the journal
-	// loneBytes go through it while no log is being synced in place. They hold the five batches that Java's
-	// producer has in flight.
-	loneBytes = 128 << 10
-)
-
 // JournalWriter makes the small appends of a log directory durable through its journal. While one commit is
 // being written, the logs that gain records wait for the next, so the busier the directory, the more appends
 // share a write.
@@ -45,9 +36,10 @@ type JournalWriter struct {
 	}
 
 	// These belong to the goroutine that has set mu.isCommitting.
-	taken      []*Partition // from the queue
-	committing []*Partition
-	appends    []journal.Append
+	taken       []*Partition // from the queue
+	committing  []*Partition
+	appends     []journal.Append
+	smallestLog int64 // the fewest bytes that one of those has
 }
 
 // NewJournalWriter gives dir a journal. Its logs are synced in place until Open has succeeded. flusher must be
@@ -107,8 +99,7 @@ func (d *Directory) HasQuickDisk() bool {
 // be nil.
 func (p *Partition) requestSync(commits *PendingCommits) {
 	w, log := p.LogDir().journalWriter, p.log.Load()
-	canCommit := w != nil && w.isOpen.Load() && log != nil
-	if !canCommit || log.UnsyncedBytes() > int64(p.journalBytesMax(loneBytes)) {
+	if w == nil || w.choose(p, log, 0 /* shared */).IsInPlace {
 		p.flusher.enqueue(p)
 		return
 	}
@@ -175,13 +166,23 @@ func (w *JournalWriter) commitQueued() {
 	clear(w.taken)
 }
 
-// journalBytesMax returns how many of the log's bytes a commit may copy, if it has spare bytes for a log that is
-// not small.
-func (p *Partition) journalBytesMax(spare int) int {
-	if p.flusher.inPlace.Load() > 0 {
-		return smallBytes
+// choose decides how log, which is that of p or nil, is synced. shared is as in syncplan.Request.
+func (w *JournalWriter) choose(p *Partition, log *commitlog.Log, shared int64) syncplan.Choice {
+	// A move closes the old log, and then publishes the new directory before the new log. Reading them in this
+	// order thus never pairs an open log with another directory's journal.
+	if log == nil || p.LogDir() != w.dir || !w.isOpen.Load() {
+		return syncplan.Choice{IsInPlace: true}
 	}
-	return max(spare, smallBytes)
+	r := syncplan.Request{
+		Bytes:         log.UnsyncedBytes(),
+		RecentBytes:   p.recentlySynced.Load(),
+		OthersInPlace: int(p.flusher.inPlace.Load()),
+		Shared:        shared,
+	}
+	now := w.flusher.env.Clock.Now()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.mu.disk.Choose(r, now)
 }
 
 func (w *JournalWriter) runCommits(stop <-chan struct{}) {
@@ -239,7 +240,7 @@ func (w *JournalWriter) write() {
 	w.flusher.SyncDuration.Observe(end.Sub(start))
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.mu.disk.Committed(syncplan.Commit{Bytes: bytes, Duration: end.Sub(start)}, end)
+	w.mu.disk.Committed(syncplan.Commit{Bytes: bytes, SmallestLog: w.smallestLog, Duration: end.Sub(start)}, end)
 }
 
 // finish tells p that its records are durable. It does not wait for p's mutex, which a move or a roll holds
@@ -257,29 +258,29 @@ func (w *JournalWriter) finish(p *Partition, log *commitlog.Log) {
 // plan fills w.committing and w.appends with as many of ps as one commit can hold, and returns the others.
 func (w *JournalWriter) plan(ps []*Partition) (rest []*Partition) {
 	w.committing, w.appends = w.committing[:0], w.appends[:0]
-	spare, total := loneBytes, 0
+	w.smallestLog = journal.CommitBytesMax
+	var shared, total int64
 	for i, p := range ps {
 		if total >= journal.CommitBytesMax/2 { // the logs may gain more before the commit reads them
 			return ps[i:]
 		}
 		p.awaitsCommit.Store(false)
-		// A move closes the old log, and then publishes the new directory before the new log. This order thus
-		// never pairs an open log with another directory's journal.
 		log := p.Log()
 		if log == nil {
 			continue
 		}
-		bytes, bytesMax := int(log.UnsyncedBytes()), p.journalBytesMax(spare)
-		if p.LogDir() != w.dir || bytes > bytesMax {
+		choice := w.choose(p, log, shared)
+		if choice.IsInPlace {
 			p.flusher.enqueue(p)
 			continue
 		}
-		if bytes > smallBytes {
-			spare -= bytes
+		if bytes := log.UnsyncedBytes(); bytes > 0 {
+			total += bytes
+			w.smallestLog = min(w.smallestLog, bytes)
 		}
-		total += bytes
+		shared += choice.Shared
 		w.committing = append(w.committing, p)
-		w.appends = append(w.appends, journal.Append{ID: p.JournalID(), Log: log, BytesMax: bytesMax})
+		w.appends = append(w.appends, journal.Append{ID: p.JournalID(), Log: log, BytesMax: int(choice.BytesMax)})
 	}
 	return nil
 }

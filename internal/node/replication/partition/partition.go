@@ -108,8 +108,9 @@ type Partition struct {
 	holds      queueHolds
 	unverified atomic.Bool // the log is from lost metadata, and has not been compared with a leader's
 	// awaitsCommit is set while the partition is in the queue of a JournalWriter.
-	awaitsCommit atomic.Bool
-	hasCopied    atomic.Bool // since its last sync, the follower has received records that were already committed
+	awaitsCommit   atomic.Bool
+	recentlySynced atomic.Int64 // the bytes of the last two syncs
+	hasCopied      atomic.Bool  // since its last sync, the follower has received records that were already committed
 	// faults holds damage that leaves the partition online.
 	faults struct {
 		foundByRead atomic.Pointer[error] // the most recent corruption
@@ -166,6 +167,7 @@ type publishedOffsets struct {
 // unsyncedWrites decides when a log is flushed in the background.
 type unsyncedWrites struct {
 	bytes          int64 // this log's share of Flusher.unsynced; 0 once the partition is offline or gone
+	lastSynced     int64 // the bytes of the last sync
 	records        int64 // appended since flush.messages or a roll last caused a flush
 	rolled         bool  // a segment was rolled and needs a sync
 	flushScheduled bool
