@@ -97,6 +97,12 @@ func (r *Reply) SpliceAt(at int, region Region) {
 // Size is the number of bytes that the response has on the wire.
 func (r *Reply) Size() int { return len(r.Buf) + r.regionBytes }
 
+// mayShareWrite reports whether r can wait for the next response, because it is small and has neither regions nor a
+// throttle time.
+func (r *Reply) mayShareWrite() bool {
+	return len(r.splices) == 0 && r.Size() <= flushThreshold && r.mute <= 0
+}
+
 // writeLength fills in the length of the frame that starts at Buf[start].
 func (r *Reply) writeLength(start int) {
 	binary.BigEndian.PutUint32(r.Buf[start:], uint32(len(r.Buf)-start-lengthBytes+r.regionBytes))

@@ -3,6 +3,7 @@ package server
 import (
 	"fmt"
 	"net"
+	"slices"
 	"time"
 
 	"github.com/moldau/moldau/internal/proto/wire"
@@ -21,22 +22,33 @@ const (
 // pendingResponse is a Pending with the header fields and timings of its request.
 type pendingResponse struct {
 	Pending
-	key         wire.Key
-	version     int16
-	correlation int32
-	raw         bool // a SASL token, which has no response header
-	internal    bool // the request came from another node
-	size        int  // of the request, in bytes
-	arrived     time.Time
-	memoryWait  time.Duration // wait for the memory budget
-	parkedAt    time.Time     // when it was given to the writer
-	waited      time.Duration // wait for its condition and for earlier responses
-	muted       time.Duration // throttle time after the response
+	key          wire.Key
+	version      int16
+	correlation  int32
+	raw          bool // a SASL token, which has no response header
+	internal     bool // the request came from another node
+	size         int  // of the request, in bytes
+	responseSize int  // set by the writer
+	arrived      time.Time
+	memoryWait   time.Duration // wait for the memory budget
+	parkedAt     time.Time     // when it was given to the writer
+	waited       time.Duration // wait for its condition and for earlier responses
+	muted        time.Duration // throttle time after the response
 }
 
 // isReady reports whether the response can be encoded without waiting. A delayed one has either
 // ready, a channel that is closed when the wait ends, or poll, a function that blocks until then.
 func (p *pendingResponse) isReady() bool { return p.ready == nil && p.poll == nil }
+
+// hasBecomeReady is like isReady, but also looks whether the wait has ended.
+func (p *pendingResponse) hasBecomeReady() bool {
+	select {
+	case <-p.ready:
+		return true
+	default:
+		return p.isReady()
+	}
+}
 
 // awaitInline waits for a response on the reader goroutine, so that the next request does not start
 // before it.
@@ -90,9 +102,7 @@ func (c *conn) respondInline(p pendingResponse) error {
 		return err
 	}
 	size := c.out.Size() - start // of this response; c.out may also hold earlier ones
-	// A small response without file regions or a throttle time can share a write with the next one.
-	canWait := len(c.out.splices) == 0 && c.out.Size() <= flushThreshold && c.out.mute <= 0
-	if !canWait || !c.hasBufferedRequest() {
+	if !c.out.mayShareWrite() || !c.hasBufferedRequest() {
 		p.muted = c.out.mute
 		if err := c.flush(); err != nil {
 			return err
@@ -201,39 +211,83 @@ func (c *conn) countParked(key wire.Key, by int32) {
 	c.srv.metrics.Request(key).Parked.Add(int64(by))
 }
 
-// writeLoop writes responses first in, first out, each when it is ready.
+// writeLoop writes responses first in, first out, each when it is ready. Small ones that are ready together, such as
+// those of a producer's batches after one sync, share a write.
 func (c *conn) writeLoop(queue <-chan pendingResponse) {
-	reply := Reply{Buf: buffers.get(replyInitialBytes)[:0]}
+	w := writer{conn: c, reply: Reply{Buf: buffers.get(replyInitialBytes)[:0]}}
 	for p := range queue {
-		err := c.writeParked(&reply, &p)
-		if isDisconnect(err) {
-			c.closeWithError(nil /* cause */) // a normal disconnect is not logged
-		} else if err != nil {
-			c.closeWithError(err)
+		if !p.hasBecomeReady() {
+			w.flush()
 		}
-		c.countParked(p.key, -1)
+		w.add(p)
+		if len(queue) == 0 || !w.reply.mayShareWrite() {
+			w.flush()
+		}
 	}
-	buffers.put(reply.Buf)
+	buffers.put(w.reply.Buf)
 }
 
-// writeParked waits until p is ready, and sends it. reply is the buffer that the writer reuses.
-func (c *conn) writeParked(reply *Reply, p *pendingResponse) error {
+// writer is the state of a connection's writer goroutine.
+type writer struct {
+	conn    *conn
+	reply   Reply
+	encoded []pendingResponse // those in reply
+}
+
+// add waits until p is ready, and encodes it.
+func (w *writer) add(p pendingResponse) {
+	c := w.conn
+	w.encoded = append(w.encoded, p)
+	err := w.encode(&w.encoded[len(w.encoded)-1])
+	if err != nil {
+		w.encoded = slices.Delete(w.encoded, len(w.encoded)-1, len(w.encoded))
+		w.flush() // the earlier responses are still due
+		w.fail(err)
+		c.countParked(p.key, -1)
+	}
+}
+
+func (w *writer) encode(p *pendingResponse) error {
+	c := w.conn
 	if err := c.await(p); err != nil {
 		c.discard(p)
 		return err
 	}
 	p.waited += c.srv.opt.Env.Clock.Now().Sub(p.parkedAt)
-	if err := c.encode(p, reply); err != nil {
-		return err
-	}
-	size := reply.Size()
-	p.muted = reply.mute
-	err := c.send(reply)
-	c.recycle(reply)
-	if err == nil {
-		c.recordSent(p, size)
-	}
+	start := w.reply.Size()
+	err := c.encode(p, &w.reply)
+	p.responseSize = w.reply.Size() - start
+	p.muted = w.reply.mute
 	return err
+}
+
+// flush sends the encoded responses.
+func (w *writer) flush() {
+	if len(w.encoded) == 0 {
+		return
+	}
+	c := w.conn
+	err := c.send(&w.reply)
+	c.recycle(&w.reply)
+	if err != nil {
+		w.fail(err)
+	}
+	for i := range w.encoded {
+		p := &w.encoded[i]
+		if err == nil {
+			c.recordSent(p, p.responseSize)
+		}
+		c.countParked(p.key, -1)
+	}
+	clear(w.encoded)
+	w.encoded = w.encoded[:0]
+}
+
+func (w *writer) fail(err error) {
+	if isDisconnect(err) {
+		err = nil // a normal disconnect is not logged
+	}
+	w.conn.closeWithError(err)
 }
 
 // discard releases the resources of a response whose connection has closed. A delayed response that

@@ -11,6 +11,9 @@ const (
 	gatherShare = 4 // a commit is put off by at most this fraction of the last one's duration
 	gatherMax   = time.Millisecond
 	gatherSteps = 4
+	// On a quick disk, the shortest pause takes about as long as a commit. It pays only for more writers than this,
+	// and so not for the five requests of one producer.
+	quickGatherAbove = 8
 
 	// A writer counts as alone after loneCommits in a row had only one writer. While it commits by itself, nothing
 	// reads its next request or perhaps those of others. Each loneProbe-th commit is therefore left to the
@@ -33,7 +36,10 @@ type gatherer struct {
 }
 
 // await returns once the expected writers have arrived, or the time for them is over.
-func (g *gatherer) await(clock env.Clock, pause func(time.Duration)) {
+func (g *gatherer) await(clock env.Clock, pause func(time.Duration), hasQuickDisk bool) {
+	if hasQuickDisk && g.expected <= quickGatherAbove {
+		return
+	}
 	for range gatherSteps {
 		if g.waiting.Load() >= g.expected || clock.Now().Sub(g.lastEnd) >= g.window {
 			break

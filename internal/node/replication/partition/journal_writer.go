@@ -195,11 +195,12 @@ func (w *JournalWriter) runCommits(stop <-chan struct{}) {
 		w.mu.Lock()
 		mayCommit := w.beginCommitLocked() // the last commit may have taken those that sent the signal
 		w.mu.Unlock()
-		if mayCommit {
-			w.gather.await(w.flusher.env.Clock, env.Pause)
-			w.gather.commit(w.flusher.env.Clock, w.commitQueued)
-			w.endCommit()
+		if !mayCommit {
+			continue
 		}
+		w.gather.await(w.flusher.env.Clock, env.Pause, w.dir.HasQuickDisk())
+		w.gather.commit(w.flusher.env.Clock, w.commitQueued)
+		w.endCommit()
 	}
 }
 
