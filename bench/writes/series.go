@@ -145,7 +145,7 @@ func (c *contender) runOnce(ctx context.Context, l *load, t trial) (sample, erro
 	return s, nil
 }
 
-// measure runs a load. Volumes have their limits only during that time.
+// measure runs a load. Volumes limit their rates only during that time.
 func (c *contender) measure(ctx context.Context, l *load, t trial) (sample, error) {
 	if err := c.volumes.do("limit"); err != nil {
 		return sample{}, err

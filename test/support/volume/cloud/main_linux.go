@@ -2,7 +2,7 @@
 //
 // The volume has 3,000 IOPS, 125 MB/s, and a latency of 1 ms for each read, write and flush. It starts without these
 // limits. Each word of the input is a command: limit, unlimit or trim. The line "ok" confirms the mount and each
-// command.
+// command. unlimit keeps the latency, by which a broker judges its disk.
 package main
 
 import (
@@ -40,7 +40,7 @@ func obey(v *volume.Volume) error {
 	limits := volume.Limits{BytesPerSecond: 125e6, IOPS: 3000, Burst: 100 * time.Millisecond, Latency: time.Millisecond}
 	commands := map[string]func() error{
 		"limit":   func() error { return v.SetLimits(limits) },
-		"unlimit": func() error { return v.SetLimits(volume.Limits{}) },
+		"unlimit": func() error { return v.SetLimits(volume.Limits{Latency: limits.Latency}) },
 		"trim":    v.Trim,
 	}
 	input := bufio.NewScanner(os.Stdin)
