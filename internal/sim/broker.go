@@ -44,8 +44,9 @@ type broker struct {
 	markers       markerPause // holds back markers, so that a snapshot of all offsets splits no transaction
 
 	directory     *partition.Directory
-	flusher       *partition.Flusher       // never run: each replica schedules its own syncs as events
+	flusher       *partition.Flusher       // never run: serveSyncs schedules its work as events
 	journalWriter *partition.JournalWriter // nor is this run
+	syncs         syncs
 	stats         partition.TopicStats
 	store         *memstore.Store // nil without tiered storage
 
@@ -59,8 +60,11 @@ func newBroker(n *node) *broker {
 		node:      n,
 		id:        n.machine.id,
 		directory: partition.NewDirectory("/"),
-		flusher:   partition.NewFlusher(n.env, n.logger, nil /* volume */),
 	}
+	b.directory.IsOnly = true
+	timed := n.env
+	timed.Clock = syncClock{Clock: n.env.Clock, syncs: &b.syncs}
+	b.flusher = partition.NewFlusher(timed, n.logger, nil /* volume */)
 	static := make(map[string]string)
 	if n.sim.plan.tiering.enabled {
 		static[config.RemoteStorageURLKey] = "file:///bucket"
@@ -124,6 +128,7 @@ func (b *broker) runPendingWork() {
 	for _, r := range b.replicas {
 		r.runPendingWork()
 	}
+	b.serveSyncs()
 	b.pollLifecycle()
 }
 

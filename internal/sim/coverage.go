@@ -29,6 +29,7 @@ const (
 	compactions
 	tornWrites
 	journalReplays
+	commitsByWriters // as opposed to the journal's goroutine
 	snapshotsInstalled
 	reassignmentsCompleted
 	voterSetsChanged
@@ -118,6 +119,7 @@ func (c counter) String() string {
 		replicasReplaced:       "damaged replicas replaced",
 		compactions:            "compactions",
 		tornWrites:             "torn writes recovered",
+		commitsByWriters:       "commits by writers",
 		journalReplays:         "logs completed from the journal",
 		snapshotsInstalled:     "metadata snapshots installed",
 		reassignmentsCompleted: "reassignments ended",

@@ -45,6 +45,9 @@ func (r *localReplica) fetch(leader *machine, epoch ident.LeaderEpoch, failures 
 		if !isExpected && !r.IsGone() && !r.IsOffline() {
 			r.failOn(err, "fetch")
 		}
+		if errors.Is(err, partition.ErrSyncPending) {
+			r.checkSyncRequested("the next fetch")
+		}
 		return
 	}
 	request := &waitingFetch{
@@ -64,7 +67,9 @@ func (r *localReplica) fetch(leader *machine, epoch ident.LeaderEpoch, failures 
 		},
 	}
 	apply := func(response replica.FetchResponse) {
-		action := r.HandleFetch(position, response, nil /* commits */)
+		var commits partition.PendingCommits
+		action := r.HandleFetch(position, response, &commits)
+		b.finishCommits(&commits, (*partition.PendingCommits).Perform)
 		switch action.Kind {
 		case replica.Truncate:
 			b.tracef("truncates %v from %d to %d", r.Name, position.Offset, action.Offset)

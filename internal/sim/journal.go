@@ -24,7 +24,7 @@ func (b *broker) openJournal() {
 	if err == nil {
 		err = journal.Discard(fsys, b.directory.Path)
 	}
-	b.journalWriter = partition.NewJournalWriter(b.directory, fsys, b.flusher)
+	b.journalWriter = partition.NewJournalWriter(b.directory, ringFS{FS: fsys, broker: b}, b.flusher)
 	if err == nil {
 		err = b.journalWriter.Open(context.Background(), fsys.RingBytes(b.directory.Path))
 	}
@@ -48,28 +48,6 @@ func (b *broker) restore(stored *storedLog, e journal.Entry) error {
 func (b *broker) failOnJournal(err error) {
 	if err != nil && !b.dead {
 		b.scheduler.failf("%s cannot use its journal: %v", b.name, err)
-	}
-}
-
-// sync makes the replica's records durable. It mostly does so with a commit of the journal, which the other
-// waiting replicas share.
-func (r *localReplica) sync() {
-	b := r.broker
-	waiting := []*partition.Partition{r.Partition}
-	for _, other := range b.replicas {
-		if other.syncing {
-			waiting = append(waiting, other.Partition)
-		}
-	}
-	usesJournal := b.scheduler.chance(0.9)
-	if usesJournal {
-		b.journalWriter.Commit(waiting)
-	}
-	if !b.dead && (!usesJournal || r.log.Durable() < r.log.End()) {
-		r.failOn(r.Flush(), "sync")
-	}
-	if used, size := b.journalWriter.Journal.Usage(); used > size/2 && b.scheduler.chance(0.2) {
-		b.failOnJournal(b.journalWriter.Journal.Checkpoint(flushAll))
 	}
 }
 

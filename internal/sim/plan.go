@@ -40,6 +40,7 @@ type plan struct {
 	timeouts                          timeouts
 	latencyMin, latencyMax            time.Duration // of a message; random plans leave the minimum at 0
 	syncTimeMax                       time.Duration
+	diskSpeed                         diskSpeed
 	lossRate, delayRate               float64 // probability per network message
 
 	faults            []fault
@@ -90,6 +91,7 @@ func drawPlan(s *scheduler) plan {
 		},
 		latencyMax:        pick(s, time.Millisecond, 5*time.Millisecond, 30*time.Millisecond),
 		syncTimeMax:       pick(s, time.Millisecond, 10*time.Millisecond, 50*time.Millisecond),
+		diskSpeed:         pick(s, quickDisk, slowDisk, slowDisk, changingDisk),
 		lossRate:          pick(s, 0, 0, 0.002, 0.02),
 		delayRate:         pick(s, 0, 0, 0.002, 0.02),
 		faultInterval:     pick(s, 300*time.Millisecond, 700*time.Millisecond, 1500*time.Millisecond),
@@ -157,10 +159,10 @@ func (p *plan) String() string {
 		faults = append(faults, f.name.String())
 	}
 	return fmt.Sprintf("voters=%d dedicated=%t brokers=%d partitions=%d replication_factor=%d min_isr=%d "+
-		"synced=%t lossy=%t "+
+		"synced=%t disks=%s lossy=%t "+
 		"coordinators=%t transaction_version=%d retention=%t compaction=%t tiering=%+v delivery=%+v "+
 		"loss_rate=%g delay_rate=%g faults=%q",
-		p.voters, p.dedicated, p.brokers, p.partitions, p.replicationFactor, p.minISR, p.synced, p.lossy,
+		p.voters, p.dedicated, p.brokers, p.partitions, p.replicationFactor, p.minISR, p.synced, p.diskSpeed, p.lossy,
 		p.coordinators, p.transactionVersion(), p.retention, p.compaction, p.tiering, p.delivery,
 		p.lossRate, p.delayRate, faults)
 }

@@ -22,12 +22,10 @@ import (
 // manager and of its flusher, which syncs the logs in the background.
 type localReplica struct {
 	*partition.Partition
-	broker             *broker
-	stored             *storedLog
-	log                *commitlog.Log // nil until it is open
-	syncing, repairing bool
-	// syncedMarkersEnd follows the last marker that is committed only once it is on disk.
-	syncedMarkersEnd moldau.Offset
+	broker    *broker
+	stored    *storedLog
+	log       *commitlog.Log // nil until it is open
+	repairing bool
 
 	fetchEpoch  ident.LeaderEpoch // the leader epoch in which it has started fetching
 	responseDue time.Duration     // of the oldest fetch without a response, or 0
@@ -233,37 +231,17 @@ func (r *localReplica) delete() {
 // runPendingWork does the work that the last event has made possible.
 func (r *localReplica) runPendingWork() {
 	r.serveWaitingFetches()
-	// In a synced plan, all topics have flush.messages=1. The transaction and share coordinators
-	// sync some of their records in any case, and so do the abort markers of transaction version 1.
-	if r.syncing || r.log == nil {
-		return
+	if r.IsLeader() && !r.Leadership().Suspended {
+		r.checkSyncRequested("the high watermark")
 	}
-	p, topic := &r.broker.sim.plan, r.Name.Topic
-	coordinatorSyncs := topic == ident.TransactionTopic || topic == ident.ShareTopic ||
-		(topic == ident.OffsetsTopic && p.transactionV1)
-	syncEnd := r.log.End()
-	if !p.synced && !coordinatorSyncs {
-		syncEnd = min(syncEnd, r.syncedMarkersEnd)
-	}
-	if r.log.Durable() >= syncEnd {
-		return
-	}
-	r.syncing = true
-	r.afterDiskWrite(func() {
-		r.syncing = false
-		r.sync()
-	})
 }
 
 // afterDiskWrite runs fn after the time that a sync takes, unless the replica is deleted first.
 func (r *localReplica) afterDiskWrite(fn func()) {
-	b := r.broker
-	b.after(max(b.diskStalledUntil-b.scheduler.now, 0)+b.scheduler.between(0, b.sim.plan.syncTimeMax), func() {
-		b.afterSlowOrHungDisk(func() {
-			if !r.IsGone() {
-				fn()
-			}
-		})
+	r.broker.afterSync(func() {
+		if !r.IsGone() {
+			fn()
+		}
 	})
 }
 

@@ -23,7 +23,7 @@ type JournalWriter struct {
 	isOpen  atomic.Bool
 	gather  gatherer
 
-	helpers sync.WaitGroup // the goroutines of finish, and a caller of perform
+	helpers sync.WaitGroup // the goroutines of finish, and the one whose turn it is
 
 	wake          env.Signal // of runCommits
 	checkpointDue env.Signal // of runCheckpoints
@@ -31,7 +31,7 @@ type JournalWriter struct {
 		sync.Mutex
 		queue        []*Partition
 		disk         syncplan.Disk
-		isRunning    bool
+		isStopped    bool
 		isCommitting bool
 	}
 
@@ -71,28 +71,9 @@ func (w *JournalWriter) Run(stop <-chan struct{}) {
 	var running sync.WaitGroup
 	w.flusher.env.Spawn(&running, "journal erasure", func() { w.runErasure(stop) })
 	w.flusher.env.Spawn(&running, "journal checkpoints", func() { w.runCheckpoints(stop) })
-	w.setRunning(true)
 	w.runCommits(stop)
-	w.setRunning(false)
 	running.Wait()
 	w.helpers.Wait()
-}
-
-func (w *JournalWriter) setRunning(isRunning bool) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.mu.isRunning = isRunning
-}
-
-// HasQuickDisk reports whether the latest commits of the directory's journal have been short.
-func (d *Directory) HasQuickDisk() bool {
-	w := d.journalWriter
-	if w == nil {
-		return false
-	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.mu.disk.IsQuick(w.flusher.env.Clock.Now())
 }
 
 // requestSync makes the log's records durable as soon as possible, through the journal or in place. commits may
@@ -111,57 +92,20 @@ func (p *Partition) requestSync(commits *PendingCommits) {
 	commits.add(w)
 }
 
-// start has the queued logs committed by runCommits.
-func (w *JournalWriter) start() {
-	w.gather.waiting.Add(1)
-	w.wake.Notify()
+// AwaitsSync reports whether the partition is queued for a commit or a sync in place.
+func (p *Partition) AwaitsSync() bool {
+	p.flusher.mu.Lock()
+	defer p.flusher.mu.Unlock()
+	return p.flushState.queued || p.awaitsCommit.Load()
 }
 
-// perform commits the queued logs if that is quick, and otherwise calls start.
-//
-// The caller is stuck if the disk hangs. It may serve other directories too, so it only commits on a node that has
-// none. Nor does it while logs are synced in place, because the commit would wait behind their bytes.
-func (w *JournalWriter) perform() {
-	w.mu.Lock()
-	isQuick := w.mu.disk.IsQuick(w.flusher.env.Clock.Now())
-	mayCommit := isQuick && w.dir.IsOnly && w.flusher.inPlace.Load() == 0 && w.beginCommitLocked()
-	w.mu.Unlock()
-	if !mayCommit {
-		w.start()
-		return
-	}
-	defer w.endCommit()
-	w.gather.waiting.Add(1)
-	w.gather.commit(w.flusher.env.Clock, w.commitQueued)
-}
-
-// beginCommitLocked reports whether logs are queued, and it is the caller's turn to commit them. It must then call
-// endCommit.
-func (w *JournalWriter) beginCommitLocked() bool {
-	if !w.mu.isRunning || w.mu.isCommitting || len(w.mu.queue) == 0 {
-		return false
-	}
-	w.mu.isCommitting = true
-	w.helpers.Add(1)
-	return true
-}
-
-func (w *JournalWriter) endCommit() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.mu.isCommitting = false
-	if len(w.mu.queue) > 0 { // runCommits may have found the turn taken
-		w.wake.Notify()
-	}
-	w.helpers.Done()
-}
-
+// commitQueued needs the turn; see commit_turn.go.
 func (w *JournalWriter) commitQueued() {
 	w.mu.Lock()
 	w.taken, w.mu.queue = w.mu.queue, w.taken[:0]
 	w.mu.Unlock()
 	for rest := w.taken; len(rest) > 0; {
-		rest = w.Commit(rest)
+		rest = w.commit(rest)
 	}
 	clear(w.taken)
 }
@@ -185,28 +129,9 @@ func (w *JournalWriter) choose(p *Partition, log *commitlog.Log, shared int64) s
 	return w.mu.disk.Choose(r, now)
 }
 
-func (w *JournalWriter) runCommits(stop <-chan struct{}) {
-	for {
-		select {
-		case <-w.wake:
-		case <-stop:
-			return
-		}
-		w.mu.Lock()
-		mayCommit := w.beginCommitLocked() // the last commit may have taken those that sent the signal
-		w.mu.Unlock()
-		if !mayCommit {
-			continue
-		}
-		w.gather.await(w.flusher.env.Clock, env.Pause, w.dir.HasQuickDisk())
-		w.gather.commit(w.flusher.env.Clock, w.commitQueued)
-		w.endCommit()
-	}
-}
-
-// Commit makes the first of some partitions durable with one write, and returns the others. It hands those to
-// the flusher that the journal does not take. Only Run calls it, or else a simulator.
-func (w *JournalWriter) Commit(ps []*Partition) (rest []*Partition) {
+// commit makes the first of some partitions durable with one write, and returns the others. It hands those to
+// the flusher that the journal does not take.
+func (w *JournalWriter) commit(ps []*Partition) (rest []*Partition) {
 	rest = w.plan(ps)
 	defer clear(w.committing)
 	defer clear(w.appends)
