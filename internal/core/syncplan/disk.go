@@ -27,10 +27,23 @@ const (
 	crowdedFor   = time.Second
 )
 
+// These are the numbers of logs that a directory syncs in place at once.
+const (
+	// SyncsMax hides the latency of a slow disk. The file system serves concurrent syncs with one commit of its own
+	// journal.
+	SyncsMax = 64
+	// quickSyncsMax keeps a quick disk busy. With more, each log would get its turn so soon that it has little to
+	// sync, and the fixed costs would take the processors from the appends.
+	quickSyncsMax = 16
+	// quickSyncsFor is how long one quick write counts for that, because few are quick while the disk is busy.
+	quickSyncsFor = 30 * time.Second
+)
+
 // Disk is what the commits of a journal have shown. The zero value is a slow disk.
 type Disk struct {
-	quickUntil time.Time
-	tinyShare  float64 // a moving average
+	quickAt    time.Time // when the last quick write ended
+	hasStalled bool      // since then
+	tinyShare  float64   // a moving average
 	tinyAt     time.Time
 }
 
@@ -45,9 +58,10 @@ type Commit struct {
 func (d *Disk) Committed(c Commit, now time.Time) {
 	switch {
 	case c.Duration < quickWrite+time.Duration(c.Bytes)*quickWritePerByte:
-		d.quickUntil = now.Add(quickFor)
+		d.quickAt = now
+		d.hasStalled = false
 	case c.Duration >= stalledWrite:
-		d.quickUntil = time.Time{}
+		d.hasStalled = true
 	}
 	d.tinyShare -= d.tinyShare / crowdMemory
 	if c.SmallestLog < tinyBytes {
@@ -57,7 +71,15 @@ func (d *Disk) Committed(c Commit, now time.Time) {
 }
 
 // IsQuick reports whether a commit is expected to be so short that a caller may wait for it.
-func (d *Disk) IsQuick(now time.Time) bool { return now.Before(d.quickUntil) }
+func (d *Disk) IsQuick(now time.Time) bool { return now.Sub(d.quickAt) < quickFor && !d.hasStalled }
+
+// SyncsAtOnce returns how many logs may be synced in place at once.
+func (d *Disk) SyncsAtOnce(now time.Time) int {
+	if now.Sub(d.quickAt) < quickSyncsFor {
+		return quickSyncsMax
+	}
+	return SyncsMax
+}
 
 func (d *Disk) isCrowded(now time.Time) bool {
 	return d.tinyShare >= crowdedShare && now.Sub(d.tinyAt) < crowdedFor

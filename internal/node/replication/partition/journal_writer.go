@@ -81,7 +81,7 @@ func (w *JournalWriter) Run(stop <-chan struct{}) {
 func (p *Partition) requestSync(commits *PendingCommits) {
 	w, log := p.LogDir().journalWriter, p.log.Load()
 	if w == nil || w.choose(p, log, 0 /* shared */).IsInPlace {
-		p.flusher.enqueue(p)
+		p.syncInPlace()
 		return
 	}
 	if !p.awaitsCommit.Swap(true) {
@@ -90,6 +90,18 @@ func (p *Partition) requestSync(commits *PendingCommits) {
 		w.mu.Unlock()
 	}
 	commits.add(w)
+}
+
+// syncInPlace queues p for the workers of its flusher.
+func (p *Partition) syncInPlace() {
+	atOnce := syncplan.SyncsMax
+	if w := p.flusherDir.journalWriter; w != nil {
+		now := w.flusher.env.Clock.Now()
+		w.mu.Lock()
+		atOnce = w.mu.disk.SyncsAtOnce(now)
+		w.mu.Unlock()
+	}
+	p.flusher.enqueue(p, atOnce)
 }
 
 // AwaitsSync reports whether the partition is queued for a commit or a sync in place.
@@ -143,7 +155,7 @@ func (w *JournalWriter) commit(ps []*Partition) (rest []*Partition) {
 		case a.IsCommitted:
 			w.finish(p, a.Log)
 		default:
-			p.flusher.enqueue(p)
+			p.syncInPlace()
 		}
 	}
 	if used, size := w.Journal.Usage(); used > size/2 {
@@ -197,7 +209,7 @@ func (w *JournalWriter) plan(ps []*Partition) (rest []*Partition) {
 		}
 		choice := w.choose(p, log, shared)
 		if choice.IsInPlace {
-			p.flusher.enqueue(p)
+			p.syncInPlace()
 			continue
 		}
 		if bytes := log.UnsyncedBytes(); bytes > 0 {
