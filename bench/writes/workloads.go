@@ -28,6 +28,7 @@ func workloads() []*workload {
 		short("bulk-1m", inBytes(), bulk(1e6, 1).open, "one producer on one partition, 1 MB batches"),
 		short("six", inBytes(), bulk(64<<10, 6).open, "one producer on six partitions, 64 KiB batches"),
 		short("keyed", inBytes(), keyed().open, "20 producers on 100 partitions, 16 KiB batches"),
+		short("keyed-go", inBytes(), openKeyedFranz, "the same with franz-go, which builds the batches"),
 		short("delivery", inRecords(), openDelivery, "the time from producer to consumer at 1,000 records/s"),
 		short("beside", inBytes(), openBeside, "the latency of six waiting clients, beside the rate of 'six'"),
 		long("company", inRecords(), openCompany, "50 topics, 50 producers, 100 groups and 300 records/s"),
