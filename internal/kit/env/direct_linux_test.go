@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"os"
 	"path/filepath"
+	"strconv"
 	"testing"
 	"unsafe"
 
@@ -146,4 +148,35 @@ func cachedPages(t *testing.T, fd, off, n int) (pages int) {
 		pages += int(p & 1)
 	}
 	return pages
+}
+
+func TestWriteDirectly(t *testing.T) {
+	const size = 2 << 20
+	path := filepath.Join(t.TempDir(), "f")
+	want := bytes.Repeat([]byte("o"), size)
+	if err := os.WriteFile(path, want, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	f, err := env.Watch(env.OS{}, func(error) {}, func(error) {}).Open(path) // wrapped as in the broker
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	env.DropCachedPages(f)
+	canEvict := !env.Resident(f, 0, size)
+	env.WriteDirectly(f)
+	for _, n := range []int{size / 2, 4096} {
+		b := env.DirectMemory(n)
+		copy(b, strconv.Itoa(n))
+		copy(want[size-n:], b)
+		if _, err := f.WriteAt(b, int64(size-n)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if canEvict && env.Resident(f, size/2, size/2) {
+		t.Error("the writes have gone through the page cache")
+	}
+	if got, err := os.ReadFile(path); err != nil || !bytes.Equal(got, want) {
+		t.Errorf("the file has other bytes: %v", err)
+	}
 }

@@ -242,3 +242,28 @@ func TestAwaitExit(t *testing.T) {
 		})
 	}
 }
+
+func TestExclusiveConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := memnet.New()
+		startNode(t, network, "a", 1)
+		c, err := newDialer(network).DialExclusive(t.Context(), remoteAddr, 2)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		time.Sleep(probeInterval)
+		c.ProbeRoundTrip(t.Context())
+		if got, err := c.RoundTrip(t.Context(), echoKey, 9, []byte("body"), nil); err != nil || string(got) != "body" {
+			t.Errorf("after a probe, the response is %q: %v", got, err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := c.RoundTrip(ctx, hangKey, 9, nil, nil); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("a request without a response got %v", err)
+		}
+		if _, err := c.RoundTrip(t.Context(), echoKey, 9, nil, nil); !errors.Is(err, ErrNotSent) {
+			t.Errorf("the next request got %v", err)
+		}
+	})
+}

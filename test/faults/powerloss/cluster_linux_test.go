@@ -16,7 +16,8 @@ import (
 	"github.com/moldau/moldau/test/support/subject"
 )
 
-// TestPowerLossOfAllNodes cuts the power of three nodes with default settings at once, under load.
+// TestPowerLossOfAllNodes cuts the power of three nodes with default settings at once, under load. Their disks
+// are quick, slow or changing, each by itself.
 func TestPowerLossOfAllNodes(t *testing.T) {
 	length, random := plan(t)
 	machines := make([]*machine, 3)
@@ -36,7 +37,10 @@ func TestPowerLossOfAllNodes(t *testing.T) {
 		h.readValues = map[location]string{}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Duration(500+random.IntN(1500))*time.Millisecond)
 		var running sync.WaitGroup
-		running.Go(func() { h.produce(ctx, topic.name, topic.partitions, topic.durable) })
+		if rounds%3 != 0 { // otherwise the waiting writer is alone
+			running.Go(func() { h.produce(ctx, topic.name, topic.partitions, topic.durable) })
+		}
+		running.Go(func() { h.produceAndWait(ctx, topic.name, rounds%2 == 0) })
 		running.Go(func() { h.consumeDurable(ctx, topic.name) })
 		<-ctx.Done()
 		cancel()
@@ -49,6 +53,31 @@ func TestPowerLossOfAllNodes(t *testing.T) {
 		replays += strings.Count(n.Output(), "restored records from the journal")
 	}
 	t.Logf("%d power losses, %d records acknowledged, %d replays that restored records", rounds, h.acked, replays)
+}
+
+// produceAndWait writes one batch at a time to partition 0. With isBulk, most are too large for the journal.
+func (h *harness) produceAndWait(ctx context.Context, topic string, isBulk bool) {
+	cl := h.client(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0),
+		kgo.ProducerBatchCompression(kgo.NoCompression()))
+	defer cl.Close()
+	for ctx.Err() == nil {
+		r := h.nextRecord(topic, 0)
+		if isBulk {
+			r.Key = make([]byte, rand.IntN(200<<10))
+			time.Sleep(20 * time.Millisecond) // each round reads all records so far
+		}
+		done := make(chan struct{})
+		cl.Produce(ctx, r, func(r *kgo.Record, err error) {
+			if err == nil {
+				h.recordAck(r, true /* durable */)
+			}
+			close(done)
+		})
+		select {
+		case <-done:
+		case <-ctx.Done(): // the client would retry a batch that it has sent until it is closed
+		}
+	}
 }
 
 func cutAllPower(t *testing.T, nodes []*subject.Node, machines []*machine, random *rand.Rand) {

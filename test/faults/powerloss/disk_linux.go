@@ -59,6 +59,7 @@ type disk struct {
 	mu     sync.Mutex
 	root   *node
 	lastID uint64
+	speed  speed // changes only while the disk is unmounted
 }
 
 func newDisk() *disk {

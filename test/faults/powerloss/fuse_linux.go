@@ -3,7 +3,6 @@ package powerloss
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"syscall"
 	"time"
 
@@ -170,24 +169,16 @@ func (i *inode) Write(_ context.Context, _ fs.FileHandle, p []byte, off int64) (
 	return uint32(len(p)), 0
 }
 
-// Fsync simulates disk latency, with occasional long delays, to expose code that does not wait for
-// a sync. It does not cover data written while it is in progress.
+// Fsync does not cover data written while it is in progress.
 func (i *inode) Fsync(context.Context, fs.FileHandle, uint32) syscall.Errno {
 	i.disk.mu.Lock()
 	complete := i.node.beginSync()
 	i.disk.mu.Unlock()
-	time.Sleep(syncLatency())
+	time.Sleep(i.disk.speed.syncLatency())
 	i.disk.mu.Lock()
 	defer i.disk.mu.Unlock()
 	complete()
 	return 0
-}
-
-func syncLatency() time.Duration {
-	if rand.IntN(20) == 0 {
-		return rand.N(50 * time.Millisecond)
-	}
-	return rand.N(3 * time.Millisecond)
 }
 
 func (i *inode) Getattr(_ context.Context, _ fs.FileHandle, out *fuse.AttrOut) syscall.Errno {

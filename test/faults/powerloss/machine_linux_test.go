@@ -38,12 +38,13 @@ func (m *machine) mount() {
 	m.umount = umount
 }
 
-// losePower discards the unsynced data of a broker that has been killed.
+// losePower discards the unsynced data of a broker that has been killed. The disk then has a random speed.
 func (m *machine) losePower(mode lossMode, r *rand.Rand) {
 	m.t.Helper()
 	if err := m.umount(); err != nil {
 		m.t.Fatal(err)
 	}
 	m.disk.losePower(mode, r)
+	m.disk.speed = speed(r.IntN(int(numSpeeds)))
 	m.mount()
 }

@@ -7,8 +7,8 @@ var journalMutants = []mutant{
 	{
 		name:    "commit-unsynced",
 		bug:     "a commit of the journal counts before it is synced",
-		oldText: "err = j.commit.file.Sync()\n\t}\n\tif err != nil {\n\t\treturn fmt",
-		newText: "}\n\tif err != nil {\n\t\treturn fmt",
+		oldText: "err = j.commit.file.Sync()\n\t}\n\tif err != nil {\n\t\treturn 0, fmt",
+		newText: "}\n\tif err != nil {\n\t\treturn 0, fmt",
 		tests:   everyJournalWrite,
 	},
 	{
@@ -59,6 +59,20 @@ var journalMutants = []mutant{
 		oldText: "if err := p.releaseFromJournal(log); err != nil {\n\t\treturn p.abandon",
 		newText: "if err := error(nil); err != nil {\n\t\treturn p.abandon",
 		tests:   simulated,
+	},
+	{
+		name:    "leader-requests-no-sync",
+		bug:     "a new leader does not sync the records that its high watermark waits for",
+		oldText: "if cfg.Durable && flushed < end {",
+		newText: "if false {",
+		tests:   simulated,
+	},
+	{
+		name:    "turn-not-returned",
+		bug:     "appends that arrive while a writer commits wait for the next append",
+		oldText: "if len(w.mu.queue) > 0 { // runCommits",
+		newText: "if false { // runCommits",
+		tests:   []string{"TestTurnReturnsToTheJournal"},
 	},
 	{
 		name:    "acks-one-before-sync",

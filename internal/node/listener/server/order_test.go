@@ -309,3 +309,38 @@ func TestPrepareToBlock(t *testing.T) {
 		nc.Close()
 	})
 }
+
+// Responses that become ready together share a write, and none waits for a later one.
+func TestReadyResponsesShareAWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		gates := []chan struct{}{make(chan struct{}), make(chan struct{})}
+		handle := func(c *Call) Pending { return Later(gates[c.Body[0]], func(*Reply) {}, nil) }
+		nc := overPipes(t, routes{wire.Produce: {Handle: handle, Overlap: true}}, nil).dial()
+		defer nc.Close()
+		for i, gate := range []byte{0, 0, 0, 1} {
+			send(t, nc, request(wire.Produce, int32(i), []byte{gate}))
+		}
+		synctest.Wait()
+		var sizes []int
+		for _, gate := range gates {
+			close(gate)
+			n, err := nc.Read(make([]byte, 1000)) // a pipe returns one write
+			if err != nil {
+				t.Fatal(err)
+			}
+			sizes = append(sizes, n)
+		}
+		if sizes[0] != 3*sizes[1] {
+			t.Errorf("the writes have %v bytes", sizes)
+		}
+	})
+}
+
+func TestBeforeBlocking(t *testing.T) {
+	calls := 0
+	c := &Call{BeforeBlocking: func() { calls++ }}
+	c.PrepareToBlock()
+	if calls != 1 {
+		t.Errorf("%d calls", calls)
+	}
+}

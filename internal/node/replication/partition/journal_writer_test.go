@@ -282,3 +282,36 @@ func TestJournalWriterUnderLoad(t *testing.T) {
 	}
 	clients.Wait()
 }
+
+// A producer with five batches of 64 KiB in flight, of which two and three wait in turn.
+func TestWayOfBulkFollowsTheDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newTestDir(t, 1, syncedSettings())
+		d.openJournal(64 << 20)
+		h := d.all[0]
+		var syncTime time.Duration
+		d.fs.SetHook(func(op memfs.Op) error {
+			if op.Kind == "sync" {
+				time.Sleep(syncTime)
+			}
+			return nil
+		})
+		journaledShare := func() float64 {
+			before, written := d.journalBytes(), 0
+			for end := time.Now().Add(time.Second); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
+				batches := 2 + written%2
+				h.append(h.batch(batches, 60<<10), true, nil, 0)
+				written += batches
+				d.logDir.journalWriter.CommitNext(false /* gathers */)
+				d.flusher.SyncNext()
+			}
+			return float64(d.journalBytes()-before) / float64(written*60<<10)
+		}
+		for _, syncTime = range []time.Duration{0, 2 * time.Millisecond, 0} {
+			journaledShare() // the verdict takes some time
+			if share := journaledShare(); (syncTime == 0 && share > 0.1) || (syncTime > 0 && share < 1) {
+				t.Errorf("with syncs of %v, the journal takes %.2f of the bytes", syncTime, share)
+			}
+		}
+	})
+}
