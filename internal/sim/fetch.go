@@ -67,9 +67,9 @@ func (r *localReplica) fetch(leader *machine, epoch ident.LeaderEpoch, failures 
 		},
 	}
 	apply := func(response replica.FetchResponse) {
-		var commits partition.PendingCommits
-		action := r.HandleFetch(position, response, &commits)
-		b.finishCommits(&commits, (*partition.PendingCommits).Perform)
+		var pending partition.PendingCommit
+		action := r.HandleFetch(position, response, &pending)
+		b.finishCommit(&pending, (*partition.PendingCommit).RunHere)
 		switch action.Kind {
 		case replica.Truncate:
 			b.tracef("truncates %v from %d to %d", r.Name, position.Offset, action.Offset)

@@ -67,14 +67,14 @@ func (r *localReplica) append(
 ) {
 	r.broker.afterSlowOrHungDisk(func() {
 		w := &appendWaiter{respond: respond}
-		options.Commits = new(partition.PendingCommits)
+		options.Commit = new(partition.PendingCommit)
 		// The error is dropped, because code describes it.
 		result, code, _ := r.AppendWith(options, batch, true /* acksAll */, w, waiterIndex)
 		w.base = result.Base
 		if !result.Pending {
 			respond(result.Base, code)
 		}
-		r.broker.finishCommits(options.Commits, (*partition.PendingCommits).PerformIfAlone)
+		r.broker.finishCommit(options.Commit, (*partition.PendingCommit).RunHereIfAlone)
 	})
 }
 

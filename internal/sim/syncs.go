@@ -86,16 +86,16 @@ func (b *broker) flush() {
 	}
 }
 
-// finishCommits ends a series of appends with perform, which may commit them within this event. An event takes no
+// finishCommit ends a series of appends with finish, which may commit them within this event. An event takes no
 // time, so on a disk that is not quick at the moment it only starts the commit.
-func (b *broker) finishCommits(commits *partition.PendingCommits, perform func(*partition.PendingCommits)) {
+func (b *broker) finishCommit(pending *partition.PendingCommit, finish func(*partition.PendingCommit)) {
 	if b.dead || !b.hasQuickDisk() || b.scheduler.now < b.diskStalledUntil {
-		commits.Start()
+		pending.Start()
 		return
 	}
 	b.syncs.commitTime = 0
 	before, _ := b.journalWriter.Journal.Usage()
-	perform(commits)
+	finish(pending)
 	if after, _ := b.journalWriter.Journal.Usage(); after > before {
 		b.sim.count(commitsByWriters)
 	}

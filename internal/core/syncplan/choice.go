@@ -35,9 +35,9 @@ type Choice struct {
 }
 
 // Choose decides between the journal and a sync in place.
-func (d *Disk) Choose(r Request, now time.Time) Choice {
+func (d Disk) Choose(r Request, now time.Time) Choice {
 	var available int64
-	switch isQuick := d.IsQuick(now); {
+	switch isQuick := d.isQuickMostly(now); {
 	case r.OthersInPlace > 0: // the disk is busy with bulk, which must not be written twice
 	case isQuick && r.RecentBytes > sharedBytes: // it is bulk, of which a part happens to wait
 	case isQuick || d.isCrowded(now):

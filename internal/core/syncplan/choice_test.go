@@ -8,7 +8,7 @@ import (
 var now = time.Unix(1e9, 0)
 
 // diskWith returns a disk after many commits, which have just ended.
-func diskWith(isQuick, isCrowded bool) *Disk {
+func diskWith(isQuick, isCrowded bool) Disk {
 	c := Commit{Bytes: 64 << 10, SmallestLog: 64 << 10, Duration: 2 * time.Millisecond}
 	if isQuick {
 		c.Duration = 100 * time.Microsecond
@@ -16,9 +16,9 @@ func diskWith(isQuick, isCrowded bool) *Disk {
 	if isCrowded {
 		c.SmallestLog = 100
 	}
-	d := new(Disk)
+	var d Disk
 	for range 100 {
-		d.Committed(c, now)
+		d = d.After(c, now)
 	}
 	return d
 }
@@ -80,7 +80,7 @@ func TestCrowdingEnds(t *testing.T) {
 		if i%10 == 9 {
 			c.SmallestLog = 100
 		}
-		d.Committed(c, now)
+		d = d.After(c, now)
 	}
 	if d.Choose(bulk, now).IsInPlace {
 		t.Error("a tiny append in every tenth commit keeps the journal crowded")

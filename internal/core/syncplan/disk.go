@@ -1,7 +1,7 @@
 // Package syncplan decides how the appends of a log directory become durable. It judges the disk and the load by
 // the commits of the directory's journal, and has no setting. docs/internals/flusher.md has the reasons.
 //
-// The package is pure. The caller reports commits, passes in the time, and serializes its calls.
+// The package is pure. The caller reports commits, and passes in the time.
 package syncplan
 
 import "time"
@@ -14,8 +14,8 @@ const (
 	// quickFor is how long one quick write counts. The others may only have waited for a processor. The verdict
 	// must expire, because a disk can slow down while nothing is committed.
 	quickFor = 500 * time.Millisecond
-	// stalledWrite ends the verdict at once, so that no further caller blocks on a disk that has slowed down.
-	stalledWrite = 20 * time.Millisecond
+	// After a stalledWrite, no caller waits for a commit until one was quick again. The disk may be throttled.
+	stalledWrite = 5 * time.Millisecond
 )
 
 // A journal is crowded if crowdedShare of about the last crowdMemory commits had a log with less than tinyBytes.
@@ -54,8 +54,8 @@ type Commit struct {
 	Duration    time.Duration // including the sync
 }
 
-// Committed records a commit that has just ended.
-func (d *Disk) Committed(c Commit, now time.Time) {
+// After returns the disk after a commit that has just ended.
+func (d Disk) After(c Commit, now time.Time) Disk {
 	switch {
 	case c.Duration < quickWrite+time.Duration(c.Bytes)*quickWritePerByte:
 		d.quickAt = now
@@ -68,19 +68,23 @@ func (d *Disk) Committed(c Commit, now time.Time) {
 		d.tinyShare += 1.0 / crowdMemory
 		d.tinyAt = now
 	}
+	return d
 }
 
 // IsQuick reports whether a commit is expected to be so short that a caller may wait for it.
-func (d *Disk) IsQuick(now time.Time) bool { return now.Sub(d.quickAt) < quickFor && !d.hasStalled }
+func (d Disk) IsQuick(now time.Time) bool { return d.isQuickMostly(now) && !d.hasStalled }
+
+// isQuickMostly ignores stalls, which bulk causes on any disk.
+func (d Disk) isQuickMostly(now time.Time) bool { return now.Sub(d.quickAt) < quickFor }
 
 // SyncsAtOnce returns how many logs may be synced in place at once.
-func (d *Disk) SyncsAtOnce(now time.Time) int {
+func (d Disk) SyncsAtOnce(now time.Time) int {
 	if now.Sub(d.quickAt) < quickSyncsFor {
 		return quickSyncsMax
 	}
 	return SyncsMax
 }
 
-func (d *Disk) isCrowded(now time.Time) bool {
+func (d Disk) isCrowded(now time.Time) bool {
 	return d.tinyShare >= crowdedShare && now.Sub(d.tinyAt) < crowdedFor
 }

@@ -19,7 +19,7 @@ func TestVerdictFollowsTheDisk(t *testing.T) {
 		{name: "unknown", syncsAtOnce: SyncsMax},
 		{name: "a cloud volume", took: 600 * us, bytes: 4096, syncsAtOnce: SyncsMax},
 		{name: "a large write", took: 600 * us, bytes: 256 << 10, isQuick: true, syncsAtOnce: quickSyncsMax},
-		{name: "a wait for a processor", after: 400 * ms, took: 5 * ms, isQuick: true, syncsAtOnce: quickSyncsMax},
+		{name: "a wait for a processor", after: 400 * ms, took: 4 * ms, isQuick: true, syncsAtOnce: quickSyncsMax},
 		{name: "expired", after: 100 * ms, syncsAtOnce: quickSyncsMax},
 		{name: "a small write", took: 100 * us, bytes: 4096, isQuick: true, syncsAtOnce: quickSyncsMax},
 		{name: "a stall", after: 80 * ms, took: 80 * ms, syncsAtOnce: quickSyncsMax},
@@ -28,7 +28,7 @@ func TestVerdictFollowsTheDisk(t *testing.T) {
 	} {
 		at = at.Add(step.after)
 		if step.took > 0 {
-			d.Committed(Commit{Bytes: step.bytes, Duration: step.took}, at)
+			d = d.After(Commit{Bytes: step.bytes, Duration: step.took}, at)
 		}
 		if d.IsQuick(at) != step.isQuick || d.SyncsAtOnce(at) != step.syncsAtOnce {
 			t.Errorf("%s: quick is %t, with %d syncs at once", step.name, d.IsQuick(at), d.SyncsAtOnce(at))

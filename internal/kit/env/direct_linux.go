@@ -28,10 +28,10 @@ func DirectReader(f File) io.ReaderAt {
 	return &directFile{file: of}
 }
 
-// WriteDirectly makes reads and writes of f bypass the page cache, if the file system allows that in blocks of 4 KiB.
+// BypassPageCache makes reads and writes of f bypass the page cache, if the file system allows that in blocks of 4 KiB.
 // Their positions and lengths must then be multiples of that size, in memory from DirectMemory. A write still needs
 // a Sync. f must have at least two blocks, and no other user.
-func WriteDirectly(f File) {
+func BypassPageCache(f File) {
 	of, ok := osFile(f)
 	if !ok || setDirect(of, true) != nil {
 		return
@@ -42,7 +42,7 @@ func WriteDirectly(f File) {
 	if err == nil {
 		_, err = of.WriteAt(block, directAlign)
 	}
-	if errors.Is(err, unix.EINVAL) { // any other error recurs with the first write
+	if err != nil { // a fault of the disk recurs with the first write
 		_ = setDirect(of, false) // removing the flag cannot fail
 	}
 }

@@ -150,7 +150,7 @@ func cachedPages(t *testing.T, fd, off, n int) (pages int) {
 	return pages
 }
 
-func TestWriteDirectly(t *testing.T) {
+func TestBypassPageCache(t *testing.T) {
 	const size = 2 << 20
 	path := filepath.Join(t.TempDir(), "f")
 	want := bytes.Repeat([]byte("o"), size)
@@ -164,7 +164,7 @@ func TestWriteDirectly(t *testing.T) {
 	defer f.Close()
 	env.DropCachedPages(f)
 	canEvict := !env.Resident(f, 0, size)
-	env.WriteDirectly(f)
+	env.BypassPageCache(f)
 	for _, n := range []int{size / 2, 4096} {
 		b := env.DirectMemory(n)
 		copy(b, strconv.Itoa(n))

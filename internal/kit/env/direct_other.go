@@ -10,10 +10,10 @@ import (
 // DirectReader returns f, because direct I/O is not supported on this platform.
 func DirectReader(f File) io.ReaderAt { return f }
 
-// WriteDirectly does nothing on this platform. On Linux it makes a file bypass the page cache.
-func WriteDirectly(File) {}
+// BypassPageCache does nothing on this platform. On Linux it makes a file bypass the page cache.
+func BypassPageCache(File) {}
 
-// DirectMemory returns n bytes. On Linux they are aligned for WriteDirectly.
+// DirectMemory returns n bytes. On Linux they are aligned for BypassPageCache.
 func DirectMemory(n int) []byte { return make([]byte, n) }
 
 // Resident returns true, because page cache residency is unknown on this platform.

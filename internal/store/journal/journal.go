@@ -118,7 +118,7 @@ func (j *Journal) Open(ctx context.Context, key uint64, newBytes int64) error {
 	if err != nil {
 		return errors.Join(err, f.Close())
 	}
-	env.WriteDirectly(f)
+	env.BypassPageCache(f)
 	j.commit.Lock()
 	defer j.commit.Unlock()
 	j.commit.file = f

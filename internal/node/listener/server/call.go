@@ -147,6 +147,11 @@ func (c *Call) PrepareToBlock() (closed <-chan struct{}) {
 	return c.conn.closed
 }
 
+// IsPipelined reports whether the connection has an unsent response, or a part of its next request.
+func (c *Call) IsPipelined() bool {
+	return c.conn != nil && (c.conn.waiting.Load() > 0 || len(c.conn.out.Buf) > 0 || c.conn.inEnd > c.conn.inStart)
+}
+
 // AwaitProduces blocks until the connection's earlier Produce requests have their responses, so that the
 // handler sees their records (W-5).
 func (c *Call) AwaitProduces() {

@@ -2,6 +2,7 @@ package server
 
 import (
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -296,7 +297,12 @@ func TestPrepareToBlock(t *testing.T) {
 		h := overPipes(t, routes{
 			wire.Metadata: {Handle: echo},
 			wire.Produce: {Handle: func(c *Call) Pending {
+				hasPrepared := false
+				c.BeforeBlocking = func() { hasPrepared = true }
 				<-c.PrepareToBlock()
+				if !hasPrepared {
+					t.Error("BeforeBlocking was not called")
+				}
 				close(ended)
 				return NoResponse()
 			}},
@@ -336,11 +342,21 @@ func TestReadyResponsesShareAWrite(t *testing.T) {
 	})
 }
 
-func TestBeforeBlocking(t *testing.T) {
-	calls := 0
-	c := &Call{BeforeBlocking: func() { calls++ }}
-	c.PrepareToBlock()
-	if calls != 1 {
-		t.Errorf("%d calls", calls)
-	}
+func TestIsPipelined(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var got []bool
+		handle := func(c *Call) Pending {
+			got = append(got, c.IsPipelined())
+			return Now(func(*Reply) {})
+		}
+		nc := overPipes(t, routes{wire.Produce: {Handle: handle, Overlap: true}}, nil).dial()
+		defer nc.Close()
+		send(t, nc, concat(request(wire.Produce, 0, nil), request(wire.Produce, 1, nil)))
+		expect(t, nc, 0, 1)
+		send(t, nc, request(wire.Produce, 2, nil))
+		expect(t, nc, 2)
+		if !slices.Equal(got, []bool{true, true, false}) {
+			t.Errorf("got %v", got)
+		}
+	})
 }

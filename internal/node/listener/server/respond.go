@@ -3,7 +3,6 @@ package server
 import (
 	"fmt"
 	"net"
-	"slices"
 	"time"
 
 	"github.com/moldau/moldau/internal/proto/wire"
@@ -236,15 +235,13 @@ type writer struct {
 
 // add waits until p is ready, and encodes it.
 func (w *writer) add(p pendingResponse) {
-	c := w.conn
-	w.encoded = append(w.encoded, p)
-	err := w.encode(&w.encoded[len(w.encoded)-1])
-	if err != nil {
-		w.encoded = slices.Delete(w.encoded, len(w.encoded)-1, len(w.encoded))
+	if err := w.encode(&p); err != nil {
 		w.flush() // the earlier responses are still due
 		w.fail(err)
-		c.countParked(p.key, -1)
+		w.conn.countParked(p.key, -1)
+		return
 	}
+	w.encoded = append(w.encoded, p)
 }
 
 func (w *writer) encode(p *pendingResponse) error {

@@ -60,7 +60,7 @@ type fetcher struct {
 	request     wire.ReplicaFetch
 	response    wire.ReplicaFetchResponse
 	handled     []*entry // the partitions of the current response
-	commits     partition.PendingCommits
+	commit      partition.PendingCommit
 	body, frame []byte
 }
 
@@ -352,7 +352,7 @@ func (f *fetcher) handleResponse(ctx context.Context, conn *peer.Conn) {
 			Diverging:          r.Diverging.EndOffset >= 0,
 			DivergingEpoch:     r.Diverging.Epoch,
 			DivergingEnd:       r.Diverging.EndOffset,
-		}, &f.commits)
+		}, &f.commit)
 		appended += len(action.Records)
 		if isThrottled(e.partition) {
 			throttled += len(r.Records)
@@ -370,7 +370,7 @@ func (f *fetcher) handleResponse(ctx context.Context, conn *peer.Conn) {
 		}
 		f.handled = append(f.handled, e)
 	}
-	f.commits.Perform()
+	f.commit.RunHere()
 	clear(f.response.Partitions) // they refer to the frame
 	if throttled > 0 {
 		f.manager.throttle.Record(now, throttled)
@@ -402,7 +402,7 @@ func (f *fetcher) pauseCopies(now time.Time) {
 func (f *fetcher) backOff(ctx context.Context, conn *peer.Conn, e *entry, a replica.Action, now time.Time) {
 	f.delay(e, now, f.limitBackoff(a.Delay))
 	if errors.Is(a.Err, replica.ErrCorruptBatch) {
-		f.commits.Start() // sending may block
+		f.commit.Start() // sending may block
 		q := wire.VerifyLogRequest{
 			Topic:    e.key.topic,
 			Index:    e.key.index,

@@ -147,7 +147,7 @@ func (p *Partition) appendLocked(
 		before := p.HighWatermark()
 		if opts.Sync {
 			leader.RequireSync(res.Last + 1)
-			p.requestSync(opts.Commits)
+			p.requestSync(opts.Commit)
 		}
 		leader.Appended(res.Last+1, p.flusher.env.Clock.Now())
 		toNotify = p.publishHighWatermarkLocked()
@@ -157,7 +157,7 @@ func (p *Partition) appendLocked(
 			toNotify.committed = len(b)
 		}
 		toNotify.appended = len(b)
-		p.requestFlushLocked(int64(len(b)), int64(b.Count()), opts.Commits)
+		p.requestFlushLocked(int64(len(b)), int64(b.Count()), opts.Commit)
 	}
 	if !p.Online() { // another log failed the directory during the write; do not acknowledge
 		return AppendResult{}, toNotify, errcode.KafkaStorageError, p.failureLocked()
@@ -203,7 +203,7 @@ func (p *Partition) writeLocked(
 
 // requestFlushLocked accounts for the appended bytes and records and schedules a flush according to
 // flush.messages and flush.ms. Only appends to durable topics wait for that flush.
-func (p *Partition) requestFlushLocked(bytes, records int64, commits *PendingCommits) {
+func (p *Partition) requestFlushLocked(bytes, records int64, pending *PendingCommit) {
 	p.logDir.Load().written.Add(bytes)
 	// The flusher counts the unsynced bytes of the whole directory, and syncs early above its
 	// limit.
@@ -216,7 +216,7 @@ func (p *Partition) requestFlushLocked(bytes, records int64, commits *PendingCom
 	p.flusher.requestWriteback(p)
 	if p.syncsEachAppendLocked() {
 		p.mu.unsynced.rolled = false // the journal takes nothing from a new segment before a flush
-		p.requestSync(commits)
+		p.requestSync(pending)
 		return
 	}
 	s := p.settings.Load()

@@ -31,42 +31,36 @@ func (w *JournalWriter) start() {
 	w.wake.Notify()
 }
 
-// perform commits the queued logs if that is quick, and otherwise has runCommits do it.
-//
-// The caller is stuck if the disk hangs. It may serve other directories too, so it only commits on a node that has
-// none. Nor does it while logs are synced in place, because the commit would wait behind their bytes.
-func (w *JournalWriter) perform() {
+// commitHere commits the queued logs if that is quick, and otherwise has runCommits do it. It is not quick while
+// logs are synced in place, because the commit would wait behind their bytes.
+func (w *JournalWriter) commitHere() {
 	w.gather.waiting.Add(1)
-	mayCommit := w.dir.IsOnly && w.flusher.inPlace.Load() == 0 && w.HasQuickDisk()
-	if !mayCommit || !w.CommitNext(false /* gathers */) {
+	isQuick := w.flusher.inPlace.Load() == 0 && w.hasQuickDisk()
+	if !isQuick || !w.CommitNext(false /* gathers */) {
 		w.wake.Notify()
 	}
 }
 
-// HasQuickDisk reports whether the latest commits have been short.
-func (w *JournalWriter) HasQuickDisk() bool {
-	now := w.flusher.env.Clock.Now()
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.mu.disk.IsQuick(now)
-}
+func (w *JournalWriter) hasQuickDisk() bool { return w.disk().IsQuick(w.flusher.env.Clock.Now()) }
 
 // CommitNext commits the queued logs. With gathers, it may first pause for more. It returns false if none is queued,
 // or if it is another goroutine's turn. A simulator calls it instead of Run.
-func (w *JournalWriter) CommitNext(gathers bool) (hasCommitted bool) {
+func (w *JournalWriter) CommitNext(gathers bool) bool {
 	if !w.takeTurn() {
 		return false
 	}
+	hasPanicked := true
 	defer func() {
-		if !hasCommitted { // the server recovers from a handler's panic, and the logs would wait forever
+		if hasPanicked { // the server recovers from a handler's panic, and the logs would wait forever
 			w.dir.Fail(errCommitPanicked)
 		}
 		w.endTurn()
 	}()
 	if gathers {
-		w.gather.await(w.flusher.env.Clock, env.Pause, w.HasQuickDisk())
+		w.gather.await(w.flusher.env.Clock, env.Pause, w.hasQuickDisk())
 	}
 	w.gather.commit(w.flusher.env.Clock, w.commitQueued)
+	hasPanicked = false
 	return true
 }
 
@@ -77,7 +71,7 @@ func (w *JournalWriter) takeTurn() bool {
 		return false
 	}
 	w.mu.isCommitting = true
-	w.helpers.Add(1)
+	w.unfinished.Add(1)
 	return true
 }
 
@@ -88,5 +82,5 @@ func (w *JournalWriter) endTurn() {
 	if len(w.mu.queue) > 0 { // runCommits may have found the turn taken
 		w.wake.Notify()
 	}
-	w.helpers.Done()
+	w.unfinished.Done()
 }

@@ -18,25 +18,25 @@ func newQuickDir(t *testing.T, partitions int) *testDir {
 	d := newTestDir(t, partitions, syncedSettings())
 	d.logDir.IsOnly = true
 	d.openJournal(4 << 20)
-	d.write(d.all[0], (*PendingCommits).Start)
+	d.write(d.all[0], (*PendingCommit).Start)
 	d.logDir.journalWriter.CommitNext(false /* gathers */)
 	d.resetCalls("sync")
 	return d
 }
 
 // write appends a small record and calls finish. The result receives the outcome.
-func (d *testDir) write(h *harness, finish func(*PendingCommits)) chanWaiter {
-	var commits PendingCommits
+func (d *testDir) write(h *harness, finish func(*PendingCommit)) chanWaiter {
+	var pending PendingCommit
 	result := make(chanWaiter, 1)
-	if _, code, err := h.AppendWith(AppendOptions{Commits: &commits}, h.batch(1, 10), true, result, 0); err != nil {
+	if _, code, err := h.AppendWith(AppendOptions{Commit: &pending}, h.batch(1, 10), true, result, 0); err != nil {
 		d.t.Error(code, err)
 	}
-	finish(&commits)
+	finish(&pending)
 	return result
 }
 
 // commitsItself reports whether a writer's append is durable when finish returns. Nothing else may run the journal.
-func (d *testDir) commitsItself(finish func(*PendingCommits)) bool {
+func (d *testDir) commitsItself(finish func(*PendingCommit)) bool {
 	result := d.write(d.all[0], finish)
 	hasCommitted := len(result) > 0
 	d.logDir.journalWriter.CommitNext(false /* gathers */)
@@ -50,15 +50,15 @@ func TestAppendsOfOneRequestShareOneCommit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newQuickDir(t, 5)
 		defer d.run()()
-		var commits PendingCommits
+		var pending PendingCommit
 		var w outcomes
 		for i, h := range d.all {
 			synctest.Wait()
-			if _, code, err := h.AppendWith(AppendOptions{Commits: &commits}, h.batch(1, 10), true, &w, i); err != nil {
+			if _, code, err := h.AppendWith(AppendOptions{Commit: &pending}, h.batch(1, 10), true, &w, i); err != nil {
 				t.Fatal(code, err)
 			}
 		}
-		commits.Start()
+		pending.Start()
 		synctest.Wait()
 		for i := range d.all {
 			w.expect(t, i, errcode.None)
@@ -83,14 +83,14 @@ func TestWriterCommitsOnlyIfThatIsQuick(t *testing.T) {
 				time.Sleep(20 * time.Millisecond)
 				return nil
 			})
-			d.commitsItself((*PendingCommits).Perform)
+			d.commitsItself((*PendingCommit).RunHere)
 			d.fs.SetHook(nil)
 		}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			d := newQuickDir(t, 2)
 			c.prepare(d)
-			if got := d.commitsItself((*PendingCommits).Perform); got != c.want {
+			if got := d.commitsItself((*PendingCommit).RunHere); got != c.want {
 				t.Errorf("%s: the writer has committed: %t", name, got)
 			}
 		})
@@ -103,16 +103,16 @@ func TestOnlyALoneWriterCommits(t *testing.T) {
 		d := newQuickDir(t, 2)
 		own := 0
 		for range 2 * loneProbe {
-			if d.commitsItself((*PendingCommits).PerformIfAlone) {
+			if d.commitsItself((*PendingCommit).RunHereIfAlone) {
 				own++
 			}
 		}
 		if want := 2*loneProbe - (loneCommits - 1) - 2; own != want {
 			t.Errorf("a lone writer has made %d commits, want %d", own, want)
 		}
-		d.write(d.all[1], (*PendingCommits).Start)
+		d.write(d.all[1], (*PendingCommit).Start)
 		for i := range 1 + loneCommits {
-			if d.commitsItself((*PendingCommits).PerformIfAlone) {
+			if d.commitsItself((*PendingCommit).RunHereIfAlone) {
 				t.Errorf("the writer has made commit %d after another writer's append", i)
 			}
 		}
@@ -128,9 +128,9 @@ func TestTurnReturnsToTheJournal(t *testing.T) {
 			defer stop()
 			synctest.Wait()
 			release := d.blockSyncs(journal.RingName)
-			go d.write(d.all[0], (*PendingCommits).Perform)
+			go d.write(d.all[0], (*PendingCommit).RunHere)
 			synctest.Wait()
-			second := d.write(d.all[1], (*PendingCommits).Perform)
+			second := d.write(d.all[1], (*PendingCommit).RunHere)
 			var hasStopped atomic.Bool
 			if stops {
 				go func() {
@@ -153,7 +153,7 @@ func TestTurnReturnsToTheJournal(t *testing.T) {
 
 func TestPanicInAWritersCommitFailsTheDirectory(t *testing.T) {
 	d := newQuickDir(t, 1)
-	d.write(d.all[0], (*PendingCommits).Start)
+	d.write(d.all[0], (*PendingCommit).Start)
 	d.fs.SetHook(func(memfs.Op) error { panic("a bug") })
 	defer func() {
 		d.fs.SetHook(nil)

@@ -38,7 +38,7 @@ func (p *Partition) NextFetch(epoch ident.LeaderEpoch, resume func()) (replica.F
 		pos, ok := f.NextFetch(log, p.settings.Load().durable())
 		switch {
 		case !ok: // a durable topic must sync its records before it reports them
-			p.requestSync(nil /* commits */)
+			p.requestSync(nil /* pending */)
 			reason = ErrSyncPending
 		case p.OutrunsDisk():
 			p.flusher.copies.addWaiter(p)
@@ -87,13 +87,13 @@ func (p *Partition) followerLocked(epoch ident.LeaderEpoch) (*replica.Follower, 
 // finds the partition without files. One that finds the disk full appends nothing, and only
 // advances the log start offset and the high watermark. The result of all three is a Retry. A
 // Truncate, or a Restart that replaces the log with an empty one at another offset, is only
-// started: see CheckpointRequest. An I/O error takes the partition offline. commits may be nil.
+// started: see CheckpointRequest. An I/O error takes the partition offline. pending may be nil.
 func (p *Partition) HandleFetch(
-	pos replica.FetchPosition, r replica.FetchResponse, commits *PendingCommits,
+	pos replica.FetchPosition, r replica.FetchResponse, pending *PendingCommit,
 ) replica.Action {
 	p.mu.Lock()
 	before := p.checkpointRequest.Load()
-	action, toNotify := p.handleFetchLocked(pos, r, commits)
+	action, toNotify := p.handleFetchLocked(pos, r, pending)
 	requested := p.checkpointRequest.Load() != before
 	p.mu.Unlock()
 	p.notify(toNotify)
@@ -108,7 +108,7 @@ func (p *Partition) HandleFetch(
 
 // handleFetchLocked also returns the waiting requests to wake once the mutex is released.
 func (p *Partition) handleFetchLocked(
-	pos replica.FetchPosition, r replica.FetchResponse, commits *PendingCommits,
+	pos replica.FetchPosition, r replica.FetchResponse, pending *PendingCommit,
 ) (replica.Action, notifications) {
 	follower, log, err := p.followerLocked(pos.Epoch)
 	if err != nil || p.checkpointRequest.Load() != nil {
@@ -149,7 +149,7 @@ func (p *Partition) handleFetchLocked(
 	// all of them below End. If this replica becomes the leader, it reports that offset to its own
 	// followers.
 	p.raiseRemovalsEndLocked(r.CompactionRemovals.End)
-	err = p.appendReplicatedLocked(log, action.Records, r.Written, commits)
+	err = p.appendReplicatedLocked(log, action.Records, r.Written, pending)
 	hw := min(action.HighWatermark, log.End())
 	start := min(action.LogStart, log.End())
 	switch {
@@ -194,7 +194,7 @@ func (p *Partition) isDiskFull() bool {
 
 // appendReplicatedLocked appends batches from the leader.
 func (p *Partition) appendReplicatedLocked(
-	log *commitlog.Log, batches []byte, written moldau.Timestamp, commits *PendingCommits,
+	log *commitlog.Log, batches []byte, written moldau.Timestamp, pending *PendingCommit,
 ) error {
 	if len(batches) == 0 {
 		return nil
@@ -209,7 +209,7 @@ func (p *Partition) appendReplicatedLocked(
 	rolled, err := log.AppendCopied(batches, written)
 	p.mu.unsynced.rolled = p.mu.unsynced.rolled || rolled
 	if records := int64(log.End() - end); records > 0 {
-		p.requestFlushLocked(int64(len(batches)), records, commits)
+		p.requestFlushLocked(int64(len(batches)), records, pending)
 	}
 	return err
 }

@@ -23,7 +23,7 @@ type JournalWriter struct {
 	isOpen  atomic.Bool
 	gather  gatherer
 
-	helpers sync.WaitGroup // the goroutines of finish, and the one whose turn it is
+	unfinished sync.WaitGroup // the goroutines of finish, and the one whose turn it is
 
 	wake          env.Signal // of runCommits
 	checkpointDue env.Signal // of runCheckpoints
@@ -73,12 +73,12 @@ func (w *JournalWriter) Run(stop <-chan struct{}) {
 	w.flusher.env.Spawn(&running, "journal checkpoints", func() { w.runCheckpoints(stop) })
 	w.runCommits(stop)
 	running.Wait()
-	w.helpers.Wait()
+	w.unfinished.Wait()
 }
 
-// requestSync makes the log's records durable as soon as possible, through the journal or in place. commits may
+// requestSync makes the log's records durable as soon as possible, through the journal or in place. pending may
 // be nil.
-func (p *Partition) requestSync(commits *PendingCommits) {
+func (p *Partition) requestSync(pending *PendingCommit) {
 	w, log := p.LogDir().journalWriter, p.log.Load()
 	if w == nil || w.choose(p, log, 0 /* shared */).IsInPlace {
 		p.syncInPlace()
@@ -89,17 +89,14 @@ func (p *Partition) requestSync(commits *PendingCommits) {
 		w.mu.queue = append(w.mu.queue, p)
 		w.mu.Unlock()
 	}
-	commits.add(w)
+	pending.add(w)
 }
 
 // syncInPlace queues p for the workers of its flusher.
 func (p *Partition) syncInPlace() {
 	atOnce := syncplan.SyncsMax
 	if w := p.flusherDir.journalWriter; w != nil {
-		now := w.flusher.env.Clock.Now()
-		w.mu.Lock()
-		atOnce = w.mu.disk.SyncsAtOnce(now)
-		w.mu.Unlock()
+		atOnce = w.disk().SyncsAtOnce(w.flusher.env.Clock.Now())
 	}
 	p.flusher.enqueue(p, atOnce)
 }
@@ -135,10 +132,13 @@ func (w *JournalWriter) choose(p *Partition, log *commitlog.Log, shared int64) s
 		OthersInPlace: int(p.flusher.inPlace.Load()),
 		Shared:        shared,
 	}
-	now := w.flusher.env.Clock.Now()
+	return w.disk().Choose(r, w.flusher.env.Clock.Now())
+}
+
+func (w *JournalWriter) disk() syncplan.Disk {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.mu.disk.Choose(r, now)
+	return w.mu.disk
 }
 
 // commit makes the first of some partitions durable with one write, and returns the others. It hands those to
@@ -175,22 +175,27 @@ func (w *JournalWriter) write() {
 		return
 	}
 	end := w.flusher.env.Clock.Now()
-	w.flusher.SyncDuration.Observe(end.Sub(start))
+	took := end.Sub(start)
+	w.flusher.SyncDuration.Observe(took)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.mu.disk.Committed(syncplan.Commit{Bytes: bytes, SmallestLog: w.smallestLog, Duration: end.Sub(start)}, end)
+	w.mu.disk = w.mu.disk.After(syncplan.Commit{Bytes: bytes, SmallestLog: w.smallestLog, Duration: took}, end)
 }
 
 // finish tells p that its records are durable. It does not wait for p's mutex, which a move or a roll holds
 // during slow I/O, perhaps on another disk.
 func (w *JournalWriter) finish(p *Partition, log *commitlog.Log) {
 	if !p.mu.TryLock() {
-		w.flusher.env.Spawn(&w.helpers, "finish a commit", func() { _ = p.finishFlush(log, nil /* err */) })
+		w.flusher.env.Spawn(&w.unfinished, "finish a commit", func() { _ = p.finishFlush(log, nil /* err */) })
 		return
 	}
-	toNotify := p.finishFlushLocked(log, nil /* err */)
-	p.mu.Unlock()
-	p.notify(toNotify)
+	p.notify(p.finishCommitAndUnlock(log))
+}
+
+// finishCommitAndUnlock also unlocks after a panic, from which the server recovers if a handler commits.
+func (p *Partition) finishCommitAndUnlock(log *commitlog.Log) notifications {
+	defer p.mu.Unlock()
+	return p.finishFlushLocked(log, nil /* err */)
 }
 
 // plan fills w.committing and w.appends with as many of ps as one commit can hold, and returns the others.

@@ -114,7 +114,7 @@ func (p *Partition) appendRunsLocked(runs [][]byte, written moldau.Timestamp) (n
 	p.mu.leader.Appended(log.End(), p.flusher.env.Clock.Now())
 	toNotify := p.publishHighWatermarkLocked()
 	toNotify.appended = bytes
-	p.requestFlushLocked(int64(bytes), int64(log.End()-before), nil /* commits */)
+	p.requestFlushLocked(int64(bytes), int64(log.End()-before), nil /* pending */)
 	return toNotify, err
 }
 

@@ -258,7 +258,7 @@ func (p *Partition) FinishLoading(log *commitlog.Log, hw moldau.Offset) error {
 			p.scheduleFlushLocked(s.flushInterval())
 			if s.durable() {
 				// An earlier request may have been served before p was online.
-				p.requestSync(nil /* commits */)
+				p.requestSync(nil /* pending */)
 			}
 		}
 		if log.Corruption() != nil {

@@ -157,7 +157,7 @@ func (p *Partition) configureLeaderLocked(l *Leadership) notifications {
 		p.mu.leader.Flushed(flushed)
 	}
 	if cfg.Durable && flushed < end { // the high watermark waits for the sync
-		p.requestSync(nil /* commits */)
+		p.requestSync(nil /* pending */)
 	}
 	toNotify := p.publishHighWatermarkLocked()
 	if !p.mu.leader.EnoughInSync() && toNotify.code == errcode.None {

@@ -49,8 +49,8 @@ type AppendOptions struct {
 	IdleSince time.Time
 	// FetchTimes, if not nil, keeps an append with acks=1 from waiting for followers that are busy.
 	FetchTimes replica.FetchTimes
-	// Commits, if not nil, leaves it to the caller to start the journal's commit.
-	Commits *PendingCommits
+	// Commit, if not nil, leaves it to the caller to start the journal's commit.
+	Commit *PendingCommit
 
 	// original is set for a retry of a batch that is older than the five that the producer state
 	// remembers. Unlike Kafka, the leader then searches the log, and has found the batch here.
