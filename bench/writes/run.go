@@ -32,7 +32,7 @@ Usage:
 Examples:
   go run ./bench writes -baseline /usr/local/bin/moldau -workloads one,keyed
   go run ./bench writes -baseline old/moldau -program step1=bin/step1 -nodes 3 -rounds 20
-  go run ./bench writes -kafka -disk volume -workloads retention -rounds 6
+  sudo go run ./bench writes -kafka -disk volume -workloads retention -rounds 6
   go run ./bench writes -workloads keyed -rounds 1 -profile /tmp/profiles
 
 Workloads:
