@@ -39,7 +39,7 @@ func TestPipeStopsAtABadRecordAndContinues(t *testing.T) {
 		{"key":"b","timestamp":2000,"value":{"total":0}}
 		{"key":"a","timestamp":3000,"value":null}
 		{"key":"c","timestamp":4000,"value":[{"email":"c@d"}],"headers":{"h":"2"}}
-		{"key":"d","timestamp":5000,"value":{"total": 1.50}}`, "produce", "in", "--json")
+		{"key":"d","timestamp":5000,"value":{"total": 1.50,"email":null}}`, "produce", "in", "--json")
 	mask := []string{"mask-orders", "--topics", "in", "--to", "out", "--filter", ".value.total != 0", "--map", "del(.value.email)"}
 
 	s.expectPipe(exitFailed, `"key":"a","value":{"total":9007199254740993}`, append(mask, "--dry-run")...)
@@ -54,7 +54,7 @@ func TestPipeStopsAtABadRecordAndContinues(t *testing.T) {
 	s.expect("pipe status mask-orders", exitFailed, "group seek moldau-pipe-mask-orders --to 4 --topic in:0")
 
 	s.expectPipe(exitOK, "written=1 rejected=1", append(mask, "--rejects", "bad")...)
-	s.expectRecords("out", "%k=%v@%T[%h]", before+` d={"total": 1.50}@5000[]`)
+	s.expectRecords("out", "%k=%v@%T[%h]", before+` d={"total":1.50}@5000[]`)
 	s.expectRecords("bad", "%k=%v", `c=[{"email":"c@d"}]`)
 	s.expect("consume bad --until end -f %h", exitOK, "moldau.pipe.topic=in,moldau.pipe.partition=0,moldau.pipe.offset=3")
 	s.expectOutput("pipe status mask-orders", exitOK, `(?s)finished.*out +in +exactly-once +1 +0 `)
@@ -85,14 +85,14 @@ func TestPipeRefusesOrdinaryMistakes(t *testing.T) {
 		{"timestamp":"2026-01-01T00:00:00Z","value":{"n":2,"email":"c@d","phone":"2"}}`, "produce", "in", "--json")
 	mask := []string{"mask", "--topics", "in", "--to", "out"}
 	s.expectPipe(exitUsage, "did you mean --dry-run", append(mask, "--dryrun")...)
-	s.expectPipe(exitFailed, ".value.emial, but that field is missing", append(mask, "--map", "del(.value.emial)")...)
+	s.expectPipe(exitFailed, "the record lacks .value.emial", append(mask, "--map", "del(.value.emial)")...)
+	s.expectPipe(exitUsage, "--map is empty", append(mask, "--map", "")...)
 	s.expectPipe(exitFailed, "are out of order", append(mask, "--until", "@2026-01-02")...)
 
 	mask = append(mask, "--map", "del(.value.email)", "--map", "del(.value.phone)", "--filter", ".value.n > 1", "--filter", "true")
 	s.expectPipe(exitOK, "written=1", mask...)
 	s.expectRecords("out", "%v", `{"n":2}`)
 	s.expectPipe(exitOK, "continuing at the committed offsets", mask...)
-	s.expectPipe(exitFailed, "that field is missing", append(mask, "--map", "del(.value.emial)")...)
 	s.expectPipe(exitUsage, "in the future", append(mask, "--until", "@2200-01-01")...)
 	s.mustRun("", "group", "seek", "moldau-pipe-mask", "--to", "start")
 }

@@ -22,13 +22,14 @@ import (
 )
 
 type flags struct {
-	options                pipe.Options
-	to, toContext          string
-	filters, edits         []string
-	from, until            string
-	keyFormat, valueFormat string
-	metricsAddress         string
-	dryRun                 bool
+	options                      pipe.Options
+	to, toContext                string
+	filters, edits               []string
+	secretFiles, secretVariables []string
+	from, until                  string
+	keyFormat, valueFormat       string
+	metricsAddress               string
+	dryRun                       bool
 }
 
 // New returns the command `moldau pipe`.
@@ -44,11 +45,13 @@ and continue where the pipe has stopped.
 
 --filter is an expression as for 'moldau consume'. --map is jq that returns the record
 with changes to .value, .key, .headers, .timestamp or .topic, several times or not at all.
---to is a topic, or an expression for one. What is not changed keeps its bytes. Data is
-written with the destination's schema if it has one, and otherwise with its own.
+--to is a topic, or an expression for one. Each of the three also takes @FILE. What is not
+changed keeps its bytes. Data is written with the destination's schema if it has one, and
+otherwise with its own.
 
-A tombstone passes a filter on the value, and stays a tombstone. A record that fails stops
-the pipe, or goes unchanged to --rejects. --from and --until are positions as for
+A record fails if it lacks a field that del or |= names, unless that path has a question
+mark. A record that fails stops the pipe, or goes unchanged to --rejects. A tombstone passes
+a filter on the value, and stays a tombstone. --from and --until are positions as for
 'moldau consume --group'.`,
 		Example: `  moldau pipe mask --topics orders --to orders-masked --map 'del(.value.email)' --dry-run
   moldau pipe route --topics access --to '"access-\(.value.status)"' --rejects access-bad
@@ -64,6 +67,8 @@ the pipe, or goes unchanged to --rejects. --from and --until are positions as fo
 	set.StringVar(&f.toContext, "to-context", "", "write to the cluster of this context")
 	set.StringArrayVar(&f.filters, "filter", nil, "pass only the records for which this expression is true; repeatable")
 	set.StringArrayVar(&f.edits, "map", nil, "jq expression that returns the changed record; several apply in order")
+	set.StringArrayVar(&f.secretFiles, "secret-file", nil, "NAME=FILE with the key for hmac($NAME); repeatable")
+	set.StringArrayVar(&f.secretVariables, "secret-env", nil, "NAME=VARIABLE with the key for hmac($NAME); repeatable")
 	set.StringVar(&f.options.Rejects, "rejects", "", "topic in the source cluster for the records that fail")
 	set.StringVar(&f.from, "from", "start", "position at which a new pipe starts")
 	set.StringVar(&f.until, "until", "", "position to stop at, exclusive; by default, wait for new records")
@@ -104,14 +109,8 @@ func run(ctx context.Context, c *command.CLI, name string, f *flags) error {
 // parse completes f.options.
 func (f *flags) parse(c *command.CLI, clientID string) (err error) {
 	o := &f.options
-	route := ""
-	if ident.CheckTopicName(f.to) == nil && !strings.HasPrefix(f.to, ".") {
-		o.To = f.to
-	} else {
-		route = f.to
-	}
-	if o.Mapping, err = recordjson.NewMapping(join(f.filters, "and"), route, join(f.edits, "|")); err != nil {
-		return command.AsUsageError(err)
+	if err := f.compile(c); err != nil {
+		return err
 	}
 	if err := f.checkTopics(); err != nil {
 		return err
@@ -147,12 +146,34 @@ func (f *flags) parse(c *command.CLI, clientID string) (err error) {
 	return err
 }
 
-// join combines expressions with an operator. The line breaks end their comments.
-func join(expressions []string, operator string) string {
-	if len(expressions) < 2 {
-		return strings.Join(expressions, "")
+// compile sets the mapping and the topic of f.options.
+func (f *flags) compile(c *command.CLI) (err error) {
+	if f.to != "" {
+		if f.to, err = readExpression("--to", f.to); err != nil {
+			return err
+		}
 	}
-	return "(" + strings.Join(expressions, "\n) "+operator+" (") + "\n)"
+	route := f.to
+	if ident.CheckTopicName(f.to) == nil && !strings.HasPrefix(f.to, ".") {
+		f.options.To = f.to
+		route = ""
+	}
+	filter, err := joinExpressions("--filter", f.filters, "and")
+	if err != nil {
+		return err
+	}
+	edit, err := joinExpressions("--map", f.edits, "|")
+	if err != nil {
+		return err
+	}
+	secrets, err := readSecrets(c.Env, f.secretFiles, f.secretVariables)
+	if err != nil {
+		return err
+	}
+	if f.options.Mapping, err = recordjson.NewMapping(filter, route, edit, secrets); err != nil {
+		return command.AsUsageError(err)
+	}
+	return nil
 }
 
 func (f *flags) checkTopics() error {

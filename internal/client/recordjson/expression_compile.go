@@ -68,15 +68,13 @@ func parseExpression(text string) (*gojq.Query, error) {
 	return query, err
 }
 
-// compileWithFunctions provides the functions whose calls have replaced parts of jq, and sha256 for mappings.
+// compileWithFunctions provides the functions whose calls have replaced parts of jq.
 // The numbers are the least and the most arguments of each.
-func compileWithFunctions(query *gojq.Query) (*gojq.Code, error) {
-	return gojq.Compile(query,
+func compileWithFunctions(query *gojq.Query, more ...gojq.CompilerOption) (*gojq.Code, error) {
+	return gojq.Compile(query, append(more,
 		gojq.WithFunction("_compare", 3, 3, compare),
 		gojq.WithFunction("_fromdate", 0, 0, fromDate),
-		gojq.WithFunction("_operand", 0, 0, operand),
-		gojq.WithFunction("_present", 3, 3, requirePresent),
-		gojq.WithFunction("sha256", 0, 0, hashText))
+		gojq.WithFunction("_operand", 0, 0, operand))...)
 }
 
 // syntaxHint translates an unexpected token that comes from another language. It may return "".
@@ -166,12 +164,7 @@ func restrictOperator(q *gojq.Query) error {
 }
 
 func replaceComparison(q *gojq.Query) {
-	operator := &gojq.Term{Type: gojq.TermTypeString, Str: &gojq.String{Str: q.Op.String()}}
-	*q = gojq.Query{FuncDefs: q.FuncDefs, Term: call("_compare", q.Left, &gojq.Query{Term: operator}, q.Right).Term}
-}
-
-func call(name string, args ...*gojq.Query) *gojq.Query {
-	return &gojq.Query{Term: &gojq.Term{Type: gojq.TermTypeFunc, Func: &gojq.Func{Name: name, Args: args}}}
+	*q = gojq.Query{FuncDefs: q.FuncDefs, Term: call("_compare", q.Left, stringLiteral(q.Op.String()), q.Right).Term}
 }
 
 // restrictTerm rejects the terms that could build large values, such as objects and interpolated

@@ -17,7 +17,8 @@ var inputMembers = []string{
 // input is a record as an expression sees it.
 type input struct {
 	members map[string]any
-	bytes   int // the size of the data that they may hold
+	bytes   int      // the size of the data that they may hold
+	omitted []string // see addOmitted
 }
 
 // wantedMember is a member of the input, and the parts of it on which results depend.

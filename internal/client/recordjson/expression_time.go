@@ -1,14 +1,13 @@
 package recordjson
 
 import (
-	"errors"
 	"fmt"
 	"time"
 
 	"github.com/itchyny/gojq"
 )
 
-var errNotATime = errors.New(`fromdate needs a time such as "2026-01-01T15:04:05Z" or "2026-01-01"`)
+const errNotATime = plainError(`fromdate needs a time such as "2026-01-01T15:04:05Z" or "2026-01-01"`)
 
 // fromDate replaces jq's fromdate, which rejects the times of Avro and Protobuf. It returns seconds
 // since 1970, to the microsecond. A time without a zone is taken as UTC.

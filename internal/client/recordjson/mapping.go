@@ -21,10 +21,9 @@ import (
 // A tombstone must reach every copy of its key, although its value says nothing. A condition that reads the
 // value therefore passes it, and a mapping may change anything but its value.
 type Mapping struct {
-	tests  []*Expression // the filter, if any
-	edit   *gojq.Code    // may be nil
-	masks  []mask        // do the same as edit; may be nil
-	probes []fieldProbe
+	tests []*Expression // the filter, if any
+	edit  *gojq.Code    // may be nil
+	masks []mask        // do the same as edit; may be nil
 	// tombstoneTests are the conditions of the filter and of a select in edit that need no value.
 	tombstoneTests []*Expression
 
@@ -32,6 +31,9 @@ type Mapping struct {
 	selection                    jsonvalue.Selection
 	wanted                       []wantedMember
 	editReadsValue, readsFormats bool
+
+	jsonUse    jsonUse
+	errorTexts []string // the constants that edit raises
 
 	misplacesTombstones bool
 	requiresObject      bool // the edit changes fields of the value, and never looks at what else it may be
@@ -71,12 +73,19 @@ func (m *Mapping) Apply(ctx context.Context, results []Mapped, r *Record) ([]Map
 	case !isTombstone && m.requiresObject && !isObject: // a question mark would let it pass unmasked
 		return nil, errNotAnObject
 	}
+	if err := m.checkParsed(r, in); err != nil {
+		return nil, err
+	}
+	if !isTombstone {
+		in.addOmitted(r.Source.Headers)
+		return m.run(ctx, results, r, in)
+	}
 	before := len(results)
-	results, err = m.run(ctx, results, r, in)
-	if isTombstone && err == nil && len(results) == before && m.editReadsValue {
+	results, err = m.runOnTombstone(ctx, results, r, in)
+	if err == nil && len(results) == before && m.editReadsValue {
 		err = errors.New("the mapping has no result for it")
 	}
-	if isTombstone && err != nil {
+	if _, isMissing := errors.AsType[missingFieldError](err); err != nil && !isMissing {
 		err = fmt.Errorf("%w: %w", ErrTombstone, err)
 	}
 	return results, err
@@ -122,7 +131,7 @@ func unchanged(r *Record) Mapped {
 func (m *Mapping) run(ctx context.Context, results []Mapped, r *Record, in input) ([]Mapped, error) {
 	if m.masks != nil {
 		if output := applyMasks(m.masks, in.members); output != nil {
-			result, err := m.convert(r, in.members, output)
+			result, err := m.convert(r, in, output)
 			if err != nil {
 				return nil, err
 			}
@@ -141,9 +150,9 @@ func (m *Mapping) run(ctx context.Context, results []Mapped, r *Record, in input
 			return results, nil
 		}
 		if err, failed := output.(error); failed {
-			return nil, fmt.Errorf("the mapping has failed: %w", err)
+			return nil, fmt.Errorf("the mapping has failed: %w", m.explain(err))
 		}
-		result, err := m.convert(r, in.members, output)
+		result, err := m.convert(r, in, output)
 		if err != nil {
 			return nil, err
 		}
@@ -155,8 +164,12 @@ func (m *Mapping) run(ctx context.Context, results []Mapped, r *Record, in input
 var errNotARecord = errors.New("the mapping must return a record with its key and value; " +
 	"change the value as in .value |= {id, total}, and remove the key with .key = null")
 
-// convert compares an output with the input, whose members are before.
-func (m *Mapping) convert(r *Record, before map[string]any, output any) (result Mapped, err error) {
+var errNotATimestamp = errors.New("the timestamp is neither Unix milliseconds nor a time with its zone, " +
+	"such as 2026-01-31T15:04:05Z")
+
+// convert compares an output with the input.
+func (m *Mapping) convert(r *Record, in input, output any) (result Mapped, err error) {
+	before := in.members
 	after, _ := output.(map[string]any)
 	if err := m.checkMembers(before, after); err != nil {
 		return result, err
@@ -166,13 +179,13 @@ func (m *Mapping) convert(r *Record, before map[string]any, output any) (result 
 	if topic, isSet := after["topic"]; isSet && isChanged("topic") {
 		name, isString := topic.(string)
 		if !isString {
-			return result, fmt.Errorf("the topic is %s instead of a string", gojq.Preview(topic))
+			return result, fmt.Errorf("the topic has the type %s instead of string", gojq.TypeOf(topic))
 		}
 		result.Topic = name
 	}
 	if isChanged("timestamp") && after["timestamp"] != nil {
 		if result.Timestamp, err = timestampOf(after["timestamp"], new(timetext.Parser)); err != nil {
-			return result, err
+			return result, errNotATimestamp
 		}
 	}
 	if isChanged("headers") {
@@ -189,7 +202,7 @@ func (m *Mapping) convert(r *Record, before map[string]any, output any) (result 
 		}
 	}
 	if isChanged("value") && r.Source.Value != nil {
-		result.Value, err = r.Value.edit(m.selection["value"], after["value"])
+		result.Value, err = r.Value.edit(m.selection["value"], in.withoutOmitted(after["value"]))
 	}
 	return result, err
 }
@@ -242,7 +255,7 @@ func editHeaders(headers []kgo.RecordHeader, before, after any) (edited []kgo.Re
 	old, _ := before.(map[string]any)
 	values, isObject := after.(map[string]any)
 	if !isObject && after != nil {
-		return nil, fmt.Errorf("the headers are %s instead of an object", gojq.Preview(after))
+		return nil, fmt.Errorf("the headers have the type %s instead of object", gojq.TypeOf(after))
 	}
 	isKept := func(name string) bool {
 		value, isPresent := values[name]

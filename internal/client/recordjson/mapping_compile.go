@@ -2,8 +2,6 @@ package recordjson
 
 import (
 	"cmp"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"reflect"
@@ -18,14 +16,14 @@ var writableMembers = []string{"topic", "timestamp", "headers", "key", "value"}
 // NewMapping compiles three expressions, each of which may be empty. filter is as for [NewFilter]. route
 // yields the topic of a record that passes, and edit then returns it with changes, several times or not at
 // all. These two may use all of jq, so a broker must not run them, and their errors are errors.
-func NewMapping(filter, route, edit string) (*Mapping, error) {
+func NewMapping(filter, route, edit string, secrets Secrets) (*Mapping, error) {
 	m := &Mapping{needs: new(need), writes: new(need)}
 	query, err := parseEdit(route, edit)
 	if err != nil {
 		return nil, err
 	}
 	if query != nil {
-		if err := m.compileEdit(query); err != nil {
+		if err := m.compileEdit(query, secrets); err != nil {
 			return nil, fmt.Errorf("invalid mapping: %w", err)
 		}
 	}
@@ -67,7 +65,10 @@ func parseEdit(route, edit string) (*gojq.Query, error) {
 	return &gojq.Query{Left: assignment, Op: gojq.OpPipe, Right: query}, nil
 }
 
-func (m *Mapping) compileEdit(query *gojq.Query) error {
+func (m *Mapping) compileEdit(query *gojq.Query, secrets Secrets) error {
+	if err := secrets.bind(query); err != nil {
+		return err
+	}
 	m.needs.followEdit(query, m.writes)
 	if err := checkRoot(m.needs); err != nil {
 		return err
@@ -78,7 +79,8 @@ func (m *Mapping) compileEdit(query *gojq.Query) error {
 		}
 	}
 	m.masks = compileMasks(query)
-	m.probes = compileProbes(query)
+	m.jsonUse = jsonUseOf(query)
+	m.errorTexts = errorTextsOf(query)
 	m.misplacesTombstones = misplacesTombstones(query)
 	value := m.needs.members["value"]
 	m.requiresObject = m.writes.has("value") && !m.needs.isWhole && value != nil && !value.isWhole
@@ -86,8 +88,23 @@ func (m *Mapping) compileEdit(query *gojq.Query) error {
 		m.addSelections(query)
 	}
 	visitSteps(query, refuseAccidentalNull)
+	guard := guardMasks(query)
+	m.jsonUse.namesFields = guard.namesFields
 	visitQueries(reflect.ValueOf(query), alignWithFilters)
-	code, err := compileWithFunctions(query)
+	visitQueries(reflect.ValueOf(query), tolerateNull)
+	readsEnvironment := false
+	code, err := compileWithFunctions(query, append(guard.functions(),
+		gojq.WithFunction("_present", 3, 3, requirePresent),
+		gojq.WithFunction("_hmac", 1, 1, secrets.hash),
+		gojq.WithFunction("sha256", 0, 0, hashText),
+		gojq.WithEnvironLoader(func() []string { // gojq calls it for each use that it compiles
+			readsEnvironment = true
+			return nil
+		}))...)
+	if readsEnvironment {
+		return errors.New("it cannot read $ENV or env; " +
+			"for a salted hash, use hmac($salt) with --secret-env salt=VARIABLE")
+	}
 	m.edit = code
 	return err
 }
@@ -131,39 +148,3 @@ func alignWithFilters(q *gojq.Query) {
 }
 
 func isComparison(op gojq.Operator) bool { return gojq.OpEq <= op && op <= gojq.OpLe }
-
-// visitQueries visits the queries in a part of a syntax tree, the inner ones first. gojq has no such function.
-func visitQueries(node reflect.Value, visit func(*gojq.Query)) {
-	switch node.Kind() {
-	case reflect.Pointer:
-		if node.IsNil() {
-			return
-		}
-		visitQueries(node.Elem(), visit)
-		if q, ok := reflect.TypeAssert[*gojq.Query](node); ok {
-			visit(q)
-		}
-	case reflect.Struct:
-		for _, field := range node.Fields() {
-			visitQueries(field, visit)
-		}
-	case reflect.Slice:
-		for i := range node.Len() {
-			visitQueries(node.Index(i), visit)
-		}
-	default:
-	}
-}
-
-// hashText is the function sha256. It leaves null alone, which would otherwise get one common pseudonym.
-func hashText(v any, _ []any) any {
-	switch v.(type) {
-	case nil:
-		return nil
-	case map[string]any, []any:
-		return errors.New("sha256 needs a string or a number")
-	}
-	text, _ := textOf(v) // a scalar has one
-	sum := sha256.Sum256(text)
-	return hex.EncodeToString(sum[:])
-}

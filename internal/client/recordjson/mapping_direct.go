@@ -52,7 +52,7 @@ func both(first, second []mask) []mask {
 }
 
 // applyMasks returns a changed copy of the input. It returns nil if a path leads through anything but
-// objects, so that gojq decides what that means.
+// objects, or a field to remove is missing, so that the compiled mapping decides what that means.
 func applyMasks(masks []mask, input map[string]any) map[string]any {
 	output := input
 	for _, m := range masks {
@@ -68,7 +68,8 @@ func (m *mask) fits(object map[string]any) bool {
 	for _, name := range m.path[:len(m.path)-1] {
 		object, _ = object[name].(map[string]any)
 	}
-	return object != nil
+	_, isPresent := object[m.path[len(m.path)-1]]
+	return isPresent || (object != nil && !m.isRemoval)
 }
 
 func (m *mask) apply(object map[string]any, path []string) map[string]any {

@@ -85,7 +85,11 @@ func (e *MappedEncoder) encodePart(
 	if f.Schema != "" {
 		r.Headers = withoutSchemaID(r.Headers, name)
 	}
-	return e.encodeMember(ctx, r, m, chosen)
+	encoded, err := e.encodeMember(ctx, r, m, chosen)
+	if err != nil && !IsRegistryFailure(err) {
+		return nil, hideData(err, m.json)
+	}
+	return encoded, err
 }
 
 // keepsBytes reports whether unchanged data needs no conversion.

@@ -1,17 +1,13 @@
 package recordjson
 
 import (
-	"context"
 	"fmt"
-	"reflect"
-	"slices"
-	"strings"
 
 	"github.com/itchyny/gojq"
 )
 
-// To jq, a field that does not exist is null. A misspelled name in a mapping would therefore delete a key,
-// drop its order or leave a secret in place. This file finds such mistakes.
+// To jq, a field that does not exist is null. A misspelled name in a mapping would therefore delete a key
+// or drop its order. This file finds such mistakes.
 
 // visitSteps visits the parts of a mapping whose input is a record, in the order in which they run.
 func visitSteps(q *gojq.Query, visit func(*gojq.Query)) {
@@ -32,11 +28,6 @@ func visitSteps(q *gojq.Query, visit func(*gojq.Query)) {
 	default:
 		visit(q)
 	}
-}
-
-func containsQuery(q *gojq.Query, isWanted func(*gojq.Query) bool) (isFound bool) {
-	visitQueries(reflect.ValueOf(q), func(part *gojq.Query) { isFound = isFound || isWanted(part) })
-	return isFound
 }
 
 func isNullLiteral(q *gojq.Query) bool { return q.Term != nil && q.Term.Type == gojq.TermTypeNull }
@@ -86,108 +77,15 @@ func refuseAccidentalNull(step *gojq.Query) {
 	case target == ".key": // a record that had no key must get one
 		before = &gojq.Query{Term: &gojq.Term{Type: gojq.TermTypeTrue}}
 	}
-	message := fmt.Sprintf("%s gives null for %s; if that is meant, add // null", step.Right, target)
-	text := &gojq.Query{Term: &gojq.Term{Type: gojq.TermTypeString, Str: &gojq.String{Str: message}}}
-	step.Right = call("_present", step.Right, before, text)
+	message := fmt.Sprintf("%s gives null for %s; if that is meant, add // null",
+		WithoutStrings(step.Right.String()), target)
+	step.Right = call("_present", step.Right, before, stringLiteral(message))
 }
 
 // requirePresent returns args[0], or the error args[2] if that is null and args[1] is not.
 func requirePresent(_ any, args []any) any {
 	if args[0] == nil && args[1] != nil {
-		return fmt.Errorf("%s", args[2])
+		return plainError(fmt.Sprint(args[2]))
 	}
 	return args[0]
-}
-
-// maskedPaths returns the fields of the value that a mapping removes or modifies, as jq. It leaves out those
-// with a question mark, and those that an earlier step may have made.
-func maskedPaths(edit *gojq.Query) (paths []string) {
-	var assigned []string
-	visitSteps(edit, func(step *gojq.Query) {
-		for _, path := range targetsOf(step) {
-			isStart := func(start string) bool { return strings.HasPrefix(path, start) }
-			isAssigned := slices.ContainsFunc(assigned, isStart)
-			if strings.HasPrefix(path, ".value") && path != ".value" && !strings.Contains(path, "?") && !isAssigned {
-				paths = append(paths, path)
-			}
-		}
-		switch {
-		case isAssignment(step.Op):
-			assigned = append(assigned, step.Left.String())
-		case step.Term == nil || (step.Term.If == nil && !isCallOf(step, "del") && !isCallOf(step, "select")):
-			assigned = append(assigned, "") // it may have made anything
-		}
-	})
-	return paths
-}
-
-func isCallOf(q *gojq.Query, name string) bool {
-	return q.Term != nil && q.Term.Func != nil && q.Term.Func.Name == name && len(q.Term.Func.Args) == 1
-}
-
-func targetsOf(step *gojq.Query) (paths []string) {
-	switch {
-	case isCallOf(step, "del"):
-		visitSteps(step.Term.Func.Args[0], func(q *gojq.Query) { paths = append(paths, q.String()) })
-	case step.Op == gojq.OpModify:
-		paths = append(paths, step.Left.String())
-		for _, inner := range targetsOf(step.Right) {
-			paths = append(paths, step.Left.String()+inner)
-		}
-	}
-	return paths
-}
-
-// MaskCheck looks in a sample of records for the fields that a Mapping removes or modifies.
-type MaskCheck struct {
-	mapping *Mapping
-	unseen  []fieldProbe
-	records int
-}
-
-type fieldProbe struct {
-	path string
-	code *gojq.Code // yields true if a record has the field, even if that is null
-}
-
-func compileProbes(edit *gojq.Query) (probes []fieldProbe) {
-	for _, path := range maskedPaths(edit) {
-		query, err := gojq.Parse("any(path(" + path + ") as $p | getpath($p[:-1]) | has($p[-1])?; .)")
-		if err != nil {
-			continue
-		}
-		if code, err := gojq.Compile(query); err == nil { // otherwise the path uses a variable
-			probes = append(probes, fieldProbe{path, code})
-		}
-	}
-	return probes
-}
-
-// NewMaskCheck returns a check that has seen no record.
-func (m *Mapping) NewMaskCheck() *MaskCheck {
-	return &MaskCheck{mapping: m, unseen: slices.Clone(m.probes)}
-}
-
-// IsDone reports whether all fields have been seen.
-func (c *MaskCheck) IsDone() bool { return len(c.unseen) == 0 }
-
-// Add looks at a record, unless it is a tombstone, the filter drops it or the mapping would fail anyway.
-func (c *MaskCheck) Add(ctx context.Context, r *Record) {
-	in, passes, _ := c.mapping.admit(ctx, r)
-	if _, isObject := in.members["value"].(map[string]any); !passes || !isObject {
-		return
-	}
-	c.records++
-	c.unseen = slices.DeleteFunc(c.unseen, func(p fieldProbe) bool {
-		result, _ := p.code.RunWithContext(ctx, in.members).Next()
-		return result == true
-	})
-}
-
-// Missing returns a field that none of the records has had, and their number. It is "" if there were none.
-func (c *MaskCheck) Missing() (path string, records int) {
-	if c.IsDone() || c.records == 0 {
-		return "", 0
-	}
-	return c.unseen[0].path, c.records
 }

@@ -41,7 +41,7 @@ func TestMappings(t *testing.T) {
 	}{
 		{want: value + same},
 		{filter: ".value.z > 2"},
-		{filter: ".value.z > 1", edit: "del(.value.absent)", want: value + same},
+		{filter: ".value.z > 1", edit: "del(.value.absent?)", want: value + same},
 		{edit: "del(.value.who.email, .value.items)", want: `{"z":1.50,"id":9007199254740993,"who":{"name":"Zo\u00eb"}}` + same},
 		{edit: `.value |= {id: (.id + 1), z}`, want: `{"z":1.50,"id":9007199254740994}` + same},
 		{edit: `.value = .value.items[]`, want: `{"n":1}` + same + `|{"n":2}` + same},
@@ -66,7 +66,7 @@ func TestMappings(t *testing.T) {
 		{edit: `.key = (.value.typo // null)`, want: value + ` in "" 5`},
 		{edit: `.value |= with_entries(.value = .typo)`, value: `{"a":1}`, want: `{"a":null}` + same},
 		{edit: `del(.email)`, want: "error: invalid mapping: a record has no .email"},
-		{edit: `.value | del(.email)`, want: "error: the mapping must return a record"},
+		{edit: `.value | del(.id)`, want: "error: the mapping must return a record"},
 		{edit: `{value: .value}`, want: "error: the mapping must return a record"},
 		{edit: `.offset = 1`, want: "error: invalid mapping: .offset cannot be changed"},
 		{edit: `.value = range(1e9)`, want: "error: the mapping has more than 10000 results"},
@@ -93,7 +93,7 @@ func TestMappings(t *testing.T) {
 			source.Value = []byte(c.value)
 		}
 		var records []*kgo.Record
-		m, err := NewMapping(c.filter, c.route, c.edit)
+		m, err := NewMapping(c.filter, c.route, c.edit, nil)
 		if err == nil {
 			records, err = applyMapping(t, m, source)
 		}
@@ -111,27 +111,6 @@ func TestMappings(t *testing.T) {
 		}
 		if !strings.HasPrefix(got, c.want) || (c.want == "" && got != "") {
 			t.Errorf("%+v:\ngot  %s\nwant %s", c, got, c.want)
-		}
-	}
-}
-
-func TestMaskCheckFindsFieldsThatNoRecordHas(t *testing.T) {
-	for edit, want := range map[string]string{
-		`del(.value.email, .value.who.phone, .value.items[].sku)`: "",
-		`del(.value.email, .value.who.emial)`:                     ".value.who.emial",
-		`del(.value.items[].code)`:                                ".value.items[].code",
-		`.value.emial |= sha256`:                                  ".value.emial",
-		`.value |= del(.emial)`:                                   ".value.emial",
-		`if .value.id > 1 then del(.value.emial) end`:             ".value.emial",
-		`del(.value.rare?) | .value.added = 1`:                    "",
-		`.value = .value.who | del(.value.phone)`:                 "",
-	} {
-		check := must(NewMapping("", "", edit)).NewMaskCheck()
-		for _, value := range []string{`{"id":1,"items":[]}`, "text", `{"email":"a","who":{"phone":null},"items":[{"sku":1}]}`} {
-			check.Add(t.Context(), new(new(Decoder).Skim(t.Context(), &kgo.Record{Value: []byte(value)})))
-		}
-		if got, _ := check.Missing(); got != want {
-			t.Errorf("%s: got %q, want %q", edit, got, want)
 		}
 	}
 }
@@ -161,7 +140,7 @@ func TestEditsOfSkimmedRecordsEqualThoseOfAFullDecode(t *testing.T) {
 	changed, masked := 0, 0
 	for range 600 {
 		text := randomEdit(r, 2)
-		m := must(NewMapping("", "", text))
+		m := must(NewMapping("", "", text, nil))
 		if m.masks != nil {
 			masked++
 		}
@@ -171,7 +150,8 @@ func TestEditsOfSkimmedRecordsEqualThoseOfAFullDecode(t *testing.T) {
 			full := fullInput(t, in.Complete())
 			want, wantErr := editedValues(m.edit.Run(full.members))
 			results, err := m.Apply(t.Context(), nil, &in)
-			if _, isObject := full.members["value"].(map[string]any); errors.Is(err, errNotAnObject) && !isObject {
+			isRefused := errors.Is(err, errNotAnObject) || m.checkParsed(&in, full) != nil
+			if _, isObject := full.members["value"].(map[string]any); isRefused && !isObject {
 				continue
 			}
 			if strings.Contains(fmt.Sprint(err), jsonvalue.ErrRepeatedName.Error()) {

@@ -30,6 +30,9 @@ const (
 	batchBytesMax = 1 << 20
 )
 
+var errInvalidTopic = fmt.Errorf("the name of its destination does not have 1 to %d of the characters "+
+	"a-z, A-Z, 0-9, '.', '_' and '-'", ident.TopicNameMax)
+
 // destination is what a pipe knows about a topic that it writes.
 type destination struct {
 	absence    error // why there is no such topic
@@ -69,8 +72,8 @@ func (ds *destinations) get(ctx context.Context, topic string, now time.Time) (*
 }
 
 func (ds *destinations) describe(ctx context.Context, topic string, earlier *destination) (*destination, error) {
-	if err := ident.CheckTopicName(topic); err != nil {
-		return &destination{absence: fmt.Errorf("cannot write to %.80q: %w", topic, err)}, nil
+	if ident.CheckTopicName(topic) != nil { // the name may be a record's data, so the error does not show it
+		return &destination{absence: errInvalidTopic}, nil
 	}
 	details, err := ds.client.TopicDetails(kadm.WithAuthorizedOps(ctx), topic)
 	existed := earlier != nil && earlier.absence == nil

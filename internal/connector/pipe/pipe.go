@@ -56,8 +56,6 @@ type Pipe struct {
 	stops    admin.Offsets // of Until; resolved once, so that a retry does not move them
 	isRetry  bool          // an earlier session has failed
 	counts   counts
-
-	hasCheckedMasks bool
 }
 
 // New returns a pipe, and adds its metrics to the runner.
@@ -89,12 +87,6 @@ func (p *Pipe) work(ctx context.Context) error {
 	starts, err := p.resolveRange(ctx, clusters.source)
 	if err != nil {
 		return err
-	}
-	if !p.hasCheckedMasks {
-		if err := p.checkMasks(ctx, clusters.source, t, starts); err != nil {
-			return err
-		}
-		p.hasCheckedMasks = true
 	}
 	if err := p.commitStarts(ctx, clusters.source, starts); err != nil {
 		return err

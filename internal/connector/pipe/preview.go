@@ -34,9 +34,6 @@ func (p *Pipe) Preview(ctx context.Context) (*Preview, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := p.checkMasks(ctx, c.source, t, starts); err != nil {
-		return nil, err
-	}
 	ends := p.stops
 	if ends == nil {
 		ends = starts.bounds.End

@@ -9,10 +9,9 @@ import (
 
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/connector"
-	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
-// sampleRecordsMax limits what a pipe reads before it starts, and in a dry run.
+// sampleRecordsMax limits what a dry run reads.
 const sampleRecordsMax = 100_000
 
 // sample passes the records from starts up to ends to visit, until that returns false. It commits nothing.
@@ -53,32 +52,6 @@ func (p *Pipe) sample(
 		}
 	}
 	return ctx.Err()
-}
-
-// checkMasks refuses a mapping that removes or modifies a field which no record has. Its name is probably
-// wrong, and the real field would reach the destination.
-func (p *Pipe) checkMasks(ctx context.Context, cl *admin.Client, t *transformer, s starts) error {
-	check := p.options.Mapping.NewMaskCheck()
-	if check.IsDone() {
-		return nil
-	}
-	partitions := s.all.ToSortedList("" /* group */)
-	share := int64(sampleRecordsMax / max(len(partitions), 1))
-	from := admin.Offsets{} // earlier than the pipe if few records lie ahead
-	for _, next := range partitions {
-		latest := s.bounds.End[next.Topic][next.Partition] - share
-		from.Set(next.Topic, next.Partition, max(min(next.Offset, latest), s.bounds.Start[next.Topic][next.Partition]))
-	}
-	err := p.sample(ctx, cl, from, s.bounds.End, func(r *kgo.Record) bool {
-		check.Add(ctx, new(t.decoder.Skim(ctx, r)))
-		return !check.IsDone()
-	})
-	path, records := check.Missing()
-	if err != nil || path == "" {
-		return err
-	}
-	return connector.Stopf("spell it as `moldau consume --decode` shows it; if few records have it, write "+path+"?",
-		"--map names %s, but that field is missing in a sample of %s", path, humanize.Plural(int64(records), "record"))
 }
 
 // checkEndOfRange refuses a time for Until at which a single record from the future would end a partition.

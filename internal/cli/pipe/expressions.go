@@ -1,0 +1,78 @@
+package pipe
+
+import (
+	"bytes"
+	"regexp"
+	"strings"
+
+	"github.com/moldau/moldau/internal/cli/command"
+	"github.com/moldau/moldau/internal/client/recordjson"
+	"github.com/moldau/moldau/internal/config"
+)
+
+// readExpression returns the argument of a flag, or the content of the file that it names as @FILE. An empty one
+// is refused, because an unset variable or a truncated file would turn a mask off.
+func readExpression(flag, argument string) (string, error) {
+	path, isFile := strings.CutPrefix(argument, "@")
+	if isFile && !strings.ContainsAny(path, `"|`) { // otherwise it begins with a format of jq, such as @uri
+		content, err := command.ReadLimited(path)
+		if err != nil {
+			return "", command.Usagef("%s: %v", flag, err)
+		}
+		argument = config.DecodeByteOrderMark(content)
+	}
+	argument = strings.TrimSpace(argument)
+	if argument == "" {
+		return "", command.Usagef("%s is empty", flag)
+	}
+	return argument, nil
+}
+
+// joinExpressions reads the arguments of a flag, and combines them with an operator.
+func joinExpressions(flag string, arguments []string, operator string) (string, error) {
+	var expressions []string
+	for _, argument := range arguments {
+		expression, err := readExpression(flag, argument)
+		if err != nil {
+			return "", err
+		}
+		expressions = append(expressions, expression)
+	}
+	if len(expressions) < 2 {
+		return strings.Join(expressions, ""), nil
+	}
+	// The line breaks end their comments.
+	return "(" + strings.Join(expressions, "\n) "+operator+" (") + "\n)", nil
+}
+
+var secretArgument = regexp.MustCompile(`^([A-Za-z_]\w*)=(.+)$`)
+
+// readSecrets returns the secrets of --secret-file and --secret-env. An error does not repeat an argument,
+// which may be the secret itself by mistake.
+func readSecrets(env command.Environ, files, variables []string) (recordjson.Secrets, error) {
+	secrets := recordjson.Secrets{}
+	for i, argument := range append(files, variables...) {
+		parts := secretArgument.FindStringSubmatch(argument)
+		if parts == nil {
+			return nil, command.Usagef("expected --secret-file NAME=FILE or --secret-env NAME=VARIABLE")
+		}
+		name, source := parts[1], parts[2]
+		if secrets[name] != nil {
+			return nil, command.Usagef("the secret %s is given twice", name)
+		}
+		secret := []byte(env.Get(source))
+		if i < len(files) {
+			content, err := command.ReadLimited(source)
+			if err != nil {
+				return nil, command.Usagef("the secret %s: %v", name, err)
+			}
+			secret = []byte(config.DecodeByteOrderMark(content))
+		}
+		// An editor or a shell may add a line break, which would change every pseudonym.
+		secrets[name] = bytes.TrimRight(secret, "\r\n")
+		if len(secrets[name]) == 0 {
+			return nil, command.Usagef("the secret %s is empty, or its variable is not set", name)
+		}
+	}
+	return secrets, nil
+}
