@@ -86,6 +86,9 @@ func formatDeadLetter(c *command.CLI, topic string, r admin.Record, origin *queu
 		case origin.HasInvalidDelay:
 			reason = "its delay is malformed or exceeds 15 minutes"
 		}
+		if origin.Failure != "" {
+			reason += fmt.Sprintf(" with %#q", origin.Failure)
+		}
 		return fmt.Appendf(nil, "offset %d of %s-%d, %s: key %.40q, value %.100q\n",
 			origin.Offset, origin.Topic, origin.Partition, reason, r.Key, r.Value), nil
 	}

@@ -19,6 +19,8 @@ type LetterOrigin struct {
 	Rejected  bool   `json:"rejected"` // otherwise it has used up its attempts, or had none
 	// HasInvalidDelay means that it was never delivered, because its delay is malformed or too long.
 	HasInvalidDelay bool `json:"invalidDelay,omitempty"`
+	// Failure is what the worker has said about the last attempt, if anything.
+	Failure string `json:"failure,omitempty"`
 }
 
 // NewLetterOrigin returns the part of an origin that is shown to users.
@@ -30,6 +32,7 @@ func NewLetterOrigin(origin dlq.Origin) *LetterOrigin {
 		Attempts:        origin.DeliveryCount,
 		Rejected:        origin.Message == dlq.Rejected,
 		HasInvalidDelay: origin.Message == dlq.InvalidDelay,
+		Failure:         origin.Failure,
 	}
 }
 

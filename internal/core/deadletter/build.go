@@ -187,6 +187,7 @@ func (b *Builder) origin() dlq.Origin {
 	o := b.Source
 	o.Offset = b.next
 	o.DeliveryCount = b.Waiting[0].DeliveryCount
+	o.Failure = b.Waiting[0].Failure
 	switch b.Waiting[0].Cause {
 	case share.LimitReached:
 		o.Message = dlq.LimitExceeded

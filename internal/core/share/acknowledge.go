@@ -2,6 +2,7 @@ package share
 
 import (
 	"time"
+	"unique"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/errcode"
@@ -37,6 +38,10 @@ type Acknowledgements struct {
 	Terms      LockTerms // of the renewals
 	// ReleaseDelay, unless it is nil, takes the place of the backoff, up to DelayMax.
 	ReleaseDelay *time.Duration
+	// IsPostponement means that the released records are not at fault, so their deliveries do not count.
+	IsPostponement bool
+	// Failure says why the records have failed. Those that become dead letters now get it.
+	Failure string
 }
 
 // Finished returns the number of offsets other than renewals. Acknowledge must have succeeded.
@@ -182,11 +187,18 @@ func (p *Partition) acknowledge(s *span, ackType int8, a *Acknowledgements) {
 	case a.IsClosing: // a Release of records that the member has not processed
 		p.handBack(s) // they can be delivered again even at the delivery limit
 	default: // a Release
-		p.fail(s) // retries after a backoff, or gives up at the delivery limit
+		if a.IsPostponement {
+			p.undoAcquisition(s)
+		} else {
+			p.fail(s) // retries after a backoff, or gives up at the delivery limit
+		}
 		if a.ReleaseDelay != nil && s.state == staterecord.Available {
 			s.due = p.dueIn(min(*a.ReleaseDelay, DelayMax))
 			s.hasOwnWait = true
 		}
+	}
+	if s.state == staterecord.Archiving && a.Failure != "" {
+		s.failure = unique.Make(a.Failure)
 	}
 }
 

@@ -2,6 +2,7 @@ package share
 
 import (
 	"time"
+	"unique"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/staterecord"
@@ -29,6 +30,7 @@ type DeadLetter struct {
 	First, Last   moldau.Offset
 	DeliveryCount int16
 	Cause         Cause
+	Failure       string // see Acknowledgements; empty after a failover
 }
 
 // giveUp ends the deliveries of records that were not accepted. If the group has a dead-letter
@@ -63,6 +65,13 @@ func (p *Partition) awaitDeadLetter(s *span, cause Cause) {
 // the records again.
 func (s *status) awaitsDeadLetter() bool { return s.state == staterecord.Archiving && s.version == 0 }
 
+func (s *status) failureText() string {
+	if s.failure == (unique.Handle[string]{}) {
+		return ""
+	}
+	return s.failure.Value()
+}
+
 // DeadLetters returns all records whose dead letters are to be produced, in ascending order. It
 // returns them until DeadLettersWritten is called, also after a failover.
 func (p *Partition) DeadLetters() []DeadLetter {
@@ -74,6 +83,7 @@ func (p *Partition) DeadLetters() []DeadLetter {
 				Last:          s.end - 1,
 				DeliveryCount: s.deliveryCount,
 				Cause:         s.cause,
+				Failure:       s.failureText(),
 			})
 		}
 	}

@@ -162,7 +162,7 @@ func (s *status) waitReason() (reason waitReason, waits bool) {
 		return 0, false
 	case s.due == 0 && !s.isHeld:
 		return waitsForKey, true
-	case s.deliveryCount > 0:
+	case s.deliveryCount > 0, s.hasOwnWait && s.due != 0:
 		return waitsForBackoff, true
 	}
 	return waitsForDelay, true

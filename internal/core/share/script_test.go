@@ -176,7 +176,7 @@ func (s *script) request(command string, args []string) string {
 	case "release-all":
 		return s.releaseAll(int(s.offset(args[0])))
 	case "letters":
-		return fmt.Sprintf("%+v", s.p.DeadLetters())
+		return strings.ReplaceAll(fmt.Sprintf("%+v", s.p.DeadLetters()), " Failure:}", "}")
 	case "letters-written":
 		s.p.DeadLettersWritten(s.now, s.p.DeadLetters())
 	case "redrive":
@@ -278,7 +278,9 @@ func (s *script) acknowledge(args []string) string {
 		MayRenew:   !slices.Contains(args, "no-renew"),
 		IsClosing:  slices.Contains(args, "closing"),
 		NeedsLocks: slices.Contains(args, "needs-locks"),
+		Failure:    option(args, "failure", ""),
 	}
+	a.IsPostponement = slices.Contains(args, "postpone")
 	a.Terms = LockTerms{Holder: args[0], Duration: s.duration(option(args, "lock", "0s"))}
 	if delay := option(args, "delay", ""); delay != "" {
 		a.ReleaseDelay = new(s.duration(delay))

@@ -3,6 +3,7 @@ package share
 import (
 	"math"
 	"time"
+	"unique"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/staterecord"
@@ -29,6 +30,8 @@ type status struct {
 	member  Member    // holds the lock
 	sent    *delivery // nil until the holder of the lock is told of it
 	key     uint64    // hash of the record's key if the group orders deliveries by key; otherwise 0
+	// failure is the consumer's text for the dead letters, in the state Archiving. It is not stored.
+	failure unique.Handle[string]
 	// firstDeliverySize is the number of records that were first delivered together. Records that
 	// keep failing are delivered in ever smaller parts of it (G-52).
 	firstDeliverySize int32
@@ -79,5 +82,6 @@ func (s *status) unlock() {
 	s.due = 0
 	s.sent = nil
 	s.hasOwnWait = false
+	s.failure = unique.Handle[string]{}
 	s.extensions = 0
 }

@@ -1,8 +1,10 @@
 package api
 
 import (
+	"encoding/binary"
 	"encoding/json"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -54,7 +56,21 @@ func (h *Handlers) newShareRequest(
 	if err := addLockTerms(request, wire.TaggedField(tags, wire.LockTermsTag)); err != nil {
 		return nil, errcode.InvalidRequest, "the lock terms are malformed"
 	}
+	addOutcome(request, tags)
 	return request, errcode.None, ""
+}
+
+// failureBytesMax limits the text that a partition holds for each record that awaits its dead letter.
+const failureBytesMax = 256
+
+// addOutcome adds what `queue work` says about the records that it does not accept.
+func addOutcome(request *share.Request, tags *kmsg.Tags) {
+	if ms := wire.TaggedField(tags, wire.PostponeTag); len(ms) == 4 {
+		request.IsPostponement = true
+		request.ReleaseDelay = new(time.Duration(binary.BigEndian.Uint32(ms)) * time.Millisecond)
+	}
+	failure := wire.TaggedField(tags, wire.FailureTag)
+	request.Failure = strings.ToValidUTF8(string(failure[:min(len(failure), failureBytesMax)]), "")
 }
 
 func addLockTerms(request *share.Request, encoded []byte) error {

@@ -37,6 +37,8 @@ type Request struct {
 	IsRenewing       bool // the member of a new session is share.Renewing
 	Terms            share.LockTerms
 	ReleaseDelay     *time.Duration // see share.Acknowledgements
+	IsPostponement   bool           // likewise
+	Failure          string         // likewise
 
 	// IdleTimeout is the time without requests after which the client of a new session may close its
 	// connection although it lives. It is 0 if the client never does.
@@ -166,12 +168,14 @@ func (op *Operation) acknowledge(r *Result, batches []share.Acknowledgement) int
 	// no other way to learn that its lock has ended, nor has one whose locks outlast its session.
 	keepsLocks := op.KeepsLocks()
 	acks := share.Acknowledgements{
-		Batches:      batches,
-		MayRenew:     op.request.MayRenew,
-		IsClosing:    op.request.Epoch == FinalEpoch,
-		NeedsLocks:   op.request.Epoch == wire.NoShareSession || (keepsLocks && op.request.MayRenew),
-		Terms:        op.request.Terms,
-		ReleaseDelay: op.request.ReleaseDelay,
+		Batches:        batches,
+		MayRenew:       op.request.MayRenew,
+		IsClosing:      op.request.Epoch == FinalEpoch,
+		NeedsLocks:     op.request.Epoch == wire.NoShareSession || (keepsLocks && op.request.MayRenew),
+		Terms:          op.request.Terms,
+		ReleaseDelay:   op.request.ReleaseDelay,
+		IsPostponement: op.request.IsPostponement,
+		Failure:        op.request.Failure,
 	}
 	r.Replica, r.AckCode = op.resolve(r.PartitionID)
 	r.AckCode = cmp.Or(r.AckCode, acks.Check())

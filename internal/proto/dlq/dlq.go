@@ -37,6 +37,8 @@ const (
 	TimestampHeader = "__dlq.moldau.timestamp"
 	// MissingHeader says why a dead letter is no copy although its group copies records.
 	MissingHeader = "__dlq.moldau.missing"
+	// FailureHeader has what the consumer has said about the last delivery, such as an HTTP status.
+	FailureHeader = "__dlq.moldau.failure"
 )
 
 // The values of MessageHeader, of which the first two are Kafka's.
@@ -67,6 +69,7 @@ type Origin struct {
 	Group         string
 	DeliveryCount int16
 	Message       string // Rejected, LimitExceeded, ReportedAsGap or InvalidDelay
+	Failure       string // may be empty
 
 	// IsCopy means that the dead letter has the key, value and headers of the original, whose timestamp
 	// is Timestamp. It is false for Apache Kafka's copies, which are incomplete.
@@ -91,6 +94,9 @@ func (o *Origin) AppendHeaders(dst []moldau.Header) []moldau.Header {
 	}
 	if o.Missing != "" {
 		add(MissingHeader, o.Missing)
+	}
+	if o.Failure != "" {
+		add(FailureHeader, o.Failure)
 	}
 	return dst
 }
@@ -142,6 +148,8 @@ func (o *Origin) set(key, value string) (err error) {
 		o.Timestamp, err = parseNumber[moldau.Timestamp](value)
 	case MissingHeader:
 		o.Missing = value
+	case FailureHeader:
+		o.Failure = value
 	}
 	return err
 }

@@ -39,6 +39,12 @@ const (
 	// JobTimeoutTag of a ShareFetch response tells a member with KeepLocksTag the lock duration of its
 	// queue, which its own short locks do not show. It holds milliseconds, as 4 bytes.
 	JobTimeoutTag = 10097
+	// PostponeTag of a ShareFetch or ShareAcknowledge request says that the records which it releases are not at
+	// fault. Their deliveries do not count, and they wait for its value: milliseconds, as 4 bytes.
+	PostponeTag = 10098
+	// FailureTag of a ShareFetch or ShareAcknowledge request says why the records which it rejects or releases
+	// have failed. It holds text for their dead letters.
+	FailureTag = 10099
 )
 
 // The fields that add data to the requests between nodes.
