@@ -490,6 +490,16 @@ groups:
         annotations:
           summary: "The pipe {{ $labels.connector }} has rejected records of {{ $labels.topic }}"
           runbook: docs/operate/runbook.md#moldaupiperejects
+      - alert: MoldauQueueEndpointFailing
+        # A worker that is only held to a rate still delivers.
+        expr: |
+          max by (group) (moldau_queue_worker_endpoint_failing) == 1
+          unless sum by (group) (increase(moldau_queue_worker_deliveries_total{outcome="accepted"}[5m])) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The endpoint of the queue {{ $labels.group }} accepts no records"
+          runbook: docs/operate/runbook.md#moldauqueueendpointfailing
       - alert: MoldauPanic
         expr: increase(moldau_panics_total{job=~"moldau.*"}[1h]) > 0
         labels: {severity: warning}

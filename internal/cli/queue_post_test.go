@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -49,39 +50,65 @@ func TestWorkPostsAndAcknowledgesByStatus(t *testing.T) {
 	s := newQueueShell(t, 1)
 	h := startHook(t)
 	s.do("queue create jobs --attempts 2 --backoff 0")
-	s.mustRun("201\n400\n503\n", "produce", "jobs")
-	r := s.run("", "queue", "work", "jobs", "--post", h.URL, "--max", "4")
-	if !strings.Contains(r.stderr, "1 accepted, 1 released, 1 rejected, 1 dead") || !strings.Contains(r.stderr, `HTTP 400 "the reason"`) {
+	s.mustRun("400\n503\n201\n", "produce", "jobs")
+	r := s.run("", "queue", "work", "jobs", "--post", h.URL, "--max", "6")
+	if !strings.Contains(r.stderr, "1 accepted, 1 released, 1 rejected, 2 postponed, 1 dead") {
 		t.Errorf("%+v", r)
 	}
+	s.awaitOutput("queue dead-letters jobs", "rejected at attempt 1 with `HTTP 400 \"the reason\"`")
+	s.awaitOutput("consume dlq.jobs --until end -f %h", "__dlq.moldau.failure=HTTP 503")
 	if slices.ContainsFunc(h.requests, func(r *http.Request) bool { return r.RemoteAddr != h.requests[0].RemoteAddr }) {
 		t.Error("the requests have used several connections")
 	}
 
 	s.mustRun("429\n", "produce", "jobs")
 	s.do("queue work jobs --max 2 -j 2 --post " + h.URL)
-	if pause := h.times[5].Sub(h.times[4]); pause < time.Second {
-		t.Errorf("the request was repeated after %v", pause)
+	attempt := h.requests[7].Header.Get("Moldau-Attempt")
+	if pause := h.times[7].Sub(h.times[6]); pause < time.Second || attempt != "1" {
+		t.Errorf("the request was repeated after %v, as attempt %s", pause, attempt)
 	}
 
 	s.mustRun("307\n", "produce", "jobs")
 	s.refuses("queue work jobs --post "+h.URL+"/secret", "stays in the queue")
-	if len(h.requests) != 7 {
-		t.Errorf("there were %d requests, of which the last went to %s", len(h.requests), h.requests[len(h.requests)-1].URL)
+	if last := len(h.requests) - 1; h.bodies[last] != "307" || h.bodies[last-1] != "429" {
+		t.Errorf("the requests had the bodies %q", h.bodies)
 	}
 }
 
 func TestWrongURLMakesNoDeadLetters(t *testing.T) {
 	s := newQueueShell(t, 1)
 	h := startHook(t)
-	s.do("queue create jobs")
+	s.do("queue create jobs --attempts 2")
 	s.mustRun("404\n200\n403\n", "produce", "jobs")
-	if r := s.run("", "queue", "work", "jobs", "--post", h.URL, "--max", "3"); !strings.Contains(r.stderr, "2 released") {
+	if r := s.run("", "queue", "work", "jobs", "--post", h.URL, "--max", "3"); !strings.Contains(r.stderr, "2 postponed") {
 		t.Errorf("single refusals: %+v", r)
 	}
-	s.mustRun(strings.Repeat("404\n", 20), "produce", "jobs")
+	s.mustRun(strings.Repeat("410\n", 20), "produce", "jobs")
 	s.refuses("queue work jobs --post "+h.URL, "stays in the queue")
-	s.awaitCounts("jobs", "ready=22")
+	s.awaitCounts("jobs", "ready=19 delayed=3")
+}
+
+func TestWorkOutlastsAnOutage(t *testing.T) {
+	s := newQueueShell(t, 1)
+	s.do("queue create jobs --attempts 2 --backoff 0")
+	s.mustRun(strings.Repeat("a\n", 8), "produce", "jobs")
+	var requests atomic.Int32
+	endpoint := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if requests.Add(1) <= 5 {
+			w.WriteHeader(http.StatusBadGateway)
+		}
+	}))
+	defer endpoint.Close()
+	file := filepath.Join(t.TempDir(), "url.txt")
+	if err := os.WriteFile(file, []byte(endpoint.URL+"\r\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	r := s.run("", "queue", "work", "jobs", "--post", "@"+file, "--idle", "2s", "--metrics-address", "127.0.0.1:0")
+	for _, want := range []string{"serving metrics", "is failing (HTTP 502)", "accepts records again", "8 accepted, 0 released"} {
+		if !strings.Contains(r.stderr, want) {
+			t.Errorf("%q is not in %+v", want, r)
+		}
+	}
 }
 
 func TestWorkPostsARecordAsText(t *testing.T) {
@@ -112,17 +139,16 @@ func TestWorkPostsARecordAsText(t *testing.T) {
 	}
 }
 
-func TestUnreachableEndpointCostsNoAttemptUntilTheTimeout(t *testing.T) {
+func TestUnreachableEndpointCostsNoAttempt(t *testing.T) {
 	s := newQueueShell(t, 1)
 	s.do("queue create jobs --attempts 2 --backoff 0")
 	s.mustRun("a\nb\nc\n", "produce", "jobs")
-	address := "http://" + deadAddress + "/secret"
-	begun := time.Now()
-	r := s.run("", "queue", "work", "jobs", "--post", address, "--max", "1", "--command-timeout", "500ms")
-	if !strings.Contains(r.stderr, "cannot reach") || !strings.Contains(r.stderr, "0 accepted, 1 released") ||
-		strings.Contains(r.stderr, "secret") || time.Since(begun) < 500*time.Millisecond {
-		t.Errorf("after %v: %+v", time.Since(begun), r)
+	r := s.run("", "queue", "work", "jobs", "--post", "http://"+deadAddress+"/secret", "--max", "3")
+	if !strings.Contains(r.stderr, "cannot reach") || !strings.Contains(r.stderr, "0 rejected, 3 postponed") ||
+		strings.Contains(r.stderr, "secret") {
+		t.Errorf("%+v", r)
 	}
+	s.awaitCounts("jobs", "ready=3")
 }
 
 func TestMorePartitionsNeedConsentWhereKeysMatter(t *testing.T) {

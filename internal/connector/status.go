@@ -89,20 +89,28 @@ func (r *Runner) Labels(more ...string) []string {
 }
 
 func (r *Runner) serveMetrics() (stop func(), err error) {
-	listener, err := net.Listen("tcp", r.MetricsAddress)
-	if err != nil {
-		return nil, fmt.Errorf("serve metrics: %w", err)
+	url, stop, err := ServeMetrics(r.MetricsAddress, r.writeMetrics)
+	if err == nil {
+		r.Log.Info("serving metrics", "url", url)
 	}
-	r.Log.Info("serving metrics", "url", "http://"+listener.Addr().String()+"/metrics")
+	return stop, err
+}
+
+// ServeMetrics calls write for each request to the URL that it returns, until stop is called.
+func ServeMetrics(address string, write func(*metric.Writer)) (url string, stop func(), err error) {
+	listener, err := net.Listen("tcp", address)
+	if err != nil {
+		return "", nil, fmt.Errorf("serve metrics: %w", err)
+	}
 	routes := http.NewServeMux()
 	routes.HandleFunc("GET /metrics", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
-		r.writeMetrics(metric.NewWriter(w))
+		write(metric.NewWriter(w))
 	})
 	server := &http.Server{Handler: routes, ReadTimeout: scrapeTimeout, WriteTimeout: scrapeTimeout}
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = server.Serve(listener) }) // it fails when it is closed
-	return func() {
+	return "http://" + listener.Addr().String() + "/metrics", func() {
 		_ = server.Close() // nothing depends on a scrape
 		serving.Wait()
 	}, nil

@@ -15,9 +15,16 @@ var headerLine = regexp.MustCompile(`^([\w.-]+):[ \t]*([^\x00-\x1f\x7f]*)$`)
 
 // parseEndpoint reads --post and --header. Its errors repeat no value, which may be a secret.
 func parseEndpoint(address string, headers []string) (*worker.Endpoint, error) {
+	if path, isFile := strings.CutPrefix(address, "@"); isFile {
+		content, err := command.ReadLimited(path)
+		if err != nil {
+			return nil, err
+		}
+		address = strings.TrimSpace(config.DecodeByteOrderMark(content))
+	}
 	u, err := url.Parse(address)
 	if err != nil || u.Hostname() == "" || (u.Scheme != "http" && u.Scheme != "https") {
-		return nil, command.Usagef("--post needs a URL such as https://host/path")
+		return nil, command.Usagef("--post needs a URL such as https://host/path, or @FILE with one")
 	}
 	e := &worker.Endpoint{URL: u, Header: http.Header{}}
 	for _, text := range headers {

@@ -15,7 +15,9 @@ import (
 	"github.com/moldau/moldau/internal/cli/command"
 	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/client/queue/worker"
+	"github.com/moldau/moldau/internal/connector"
 	"github.com/moldau/moldau/internal/kit/humanize"
+	"github.com/moldau/moldau/internal/kit/metric"
 )
 
 // exitDataError is EX_DATAERR of sysexits.h.
@@ -33,7 +35,7 @@ const countDelayedTimeout = 5 * time.Second
 func newQueueWork(c *command.CLI) *cobra.Command {
 	var options worker.Options
 	var timeout time.Duration
-	var address string
+	var address, metricsAddress string
 	var headers []string
 	var decodes bool
 	cmd := &cobra.Command{
@@ -50,9 +52,10 @@ the record's lock while it runs. Its exit status decides what happens to the rec
 The environment has MOLDAU_QUEUE, and MOLDAU_RECORD_ followed by TOPIC, PARTITION,
 OFFSET, TIMESTAMP (Unix milliseconds), ATTEMPT, KEY, KEY_BASE64 and HEADERS (JSON).
 
-With --post, each value is the body of a request instead. 2xx accepts the record. 408,
-425, 429, 5xx and a timeout release it, and Retry-After is honored. After a redirect, 401,
-405 or 407, the record stays in the queue and work fails. Any other status rejects it.
+With --post, each value is the body of a request instead. 2xx accepts the record. A failure
+spends an attempt only if other records succeed. While none does, or after 429, work slows
+down and probes the endpoint. Retry-After is honored. After a redirect, 401 or another status
+that shows wrong settings, the record stays in the queue and work fails.
 
 On SIGINT or SIGTERM, work takes no more records and lets the running commands finish.`,
 		Example: `  moldau queue work emails -- ./send-email
@@ -73,6 +76,9 @@ On SIGINT or SIGTERM, work takes no more records and lets the running commands f
 			if decodes {
 				options.Schemas = c.Schemas
 			}
+			if metricsAddress != "" {
+				options.ServeMetrics = metricsServer(c, metricsAddress)
+			}
 			options.Queue = args[0]
 			options.Command = args[1:]
 			options.Timeout = ifGiven(cmd, "command-timeout", timeout)
@@ -87,7 +93,8 @@ On SIGINT or SIGTERM, work takes no more records and lets the running commands f
 	}
 	flags := cmd.Flags()
 	flags.SortFlags = false
-	flags.StringVar(&address, "post", "", "post each record to this URL instead of running a command")
+	flags.StringVar(&address, "post", "",
+		"post each record to this URL, or to that in @FILE, instead of running a command")
 	flags.StringArrayVarP(&headers, "header", "H", nil, "header for --post as 'Name: value', or @FILE (repeatable)")
 	flags.BoolVarP(&decodes, "decode", "d", false, "decode keys and values, such as Avro to JSON")
 	flags.IntVarP(&options.Concurrency, "concurrency", "j", 1, "number of commands that run at once")
@@ -101,7 +108,18 @@ On SIGINT or SIGTERM, work takes no more records and lets the running commands f
 	flags.Int64Var(&options.Max, "max", 0, "exit after this many deliveries (default: no limit)")
 	flags.DurationVar(&options.Idle, "idle", 0, "exit once no record has been ready for this long (default: never)")
 	flags.StringSliceVar(&options.Topics, "topic", nil, "topics to consume (default: those of the queue)")
+	flags.StringVar(&metricsAddress, "metrics-address", "", "host:port on which to serve /metrics (default: none)")
 	return cmd
+}
+
+func metricsServer(c *command.CLI, address string) func(func(*metric.Writer)) (func(), error) {
+	return func(write func(*metric.Writer)) (stop func(), err error) {
+		url, stop, err := connector.ServeMetrics(address, write)
+		if err == nil {
+			fmt.Fprintln(c.Stderr, "moldau: serving metrics at", url)
+		}
+		return stop, err
+	}
 }
 
 func checkWorkFlags(cmd *cobra.Command, o worker.Options) error {
@@ -168,6 +186,9 @@ func work(ctx context.Context, c *command.CLI, options worker.Options) (err erro
 	}
 	summary := fmt.Sprintf("%s accepted, %s released, %s rejected",
 		humanize.Count(result.Accepted), humanize.Count(result.Released), humanize.Count(result.Rejected))
+	if result.Postponed > 0 {
+		summary += fmt.Sprintf(", %s postponed", humanize.Count(result.Postponed))
+	}
 	if result.Exhausted > 0 {
 		summary += fmt.Sprintf(", %s dead after the last attempt", humanize.Count(result.Exhausted))
 	}

@@ -28,6 +28,11 @@ func (r *runner) reportFailure(d *delivery, status kgo.AckStatus) (isExhausted b
 		r.warnf("%s: %s", describe(d), d.failure)
 		return false
 	}
+	if d.postponement != nil {
+		r.warnf("%s: %s; postponed by %v, which spends no attempt", describe(d), d.failure,
+			d.postponement.Round(time.Second))
+		return false
+	}
 	d.attemptLimit = r.readAttemptLimit()
 	isLast := d.attemptLimit > 0 && int64(d.attempt) >= d.attemptLimit
 	switch {

@@ -36,7 +36,7 @@ func (r *runner) holdLock(ctx context.Context, d *delivery) error {
 		case d.keepsLock:
 			err = r.acknowledgeAtLeader(ctx, d, kgo.AckRenew)
 		case sent.Before(d.lockExpiry):
-			err = d.session.acknowledge(d.topicPartition, d.Offset, kgo.AckRenew, d.lockExpiry.Sub(sent))
+			err = d.acknowledge(kgo.AckRenew, d.lockExpiry.Sub(sent))
 		default:
 			return errLockLost
 		}
@@ -66,7 +66,7 @@ func (r *runner) acknowledgeAtLeader(ctx context.Context, d *delivery, status kg
 	for {
 		err := d.session.open()
 		if err == nil {
-			err = d.session.acknowledge(d.topicPartition, d.Offset, status, ackTimeout)
+			err = d.acknowledge(status, ackTimeout)
 		}
 		if err == nil || d.isLockGone(err) || env.Sleep(ctx, env.RealClock{}, retryBackoff) != nil {
 			return err
@@ -90,7 +90,7 @@ func (r *runner) settle(d *delivery, status kgo.AckStatus) kgo.AckStatus {
 	case d.keepsLock:
 		err = r.acknowledgeAtLeader(r.graceOver, d, status)
 	default:
-		err = d.session.acknowledge(d.topicPartition, d.Offset, status, ackTimeout)
+		err = d.acknowledge(status, ackTimeout)
 	}
 	if err != nil {
 		r.warnf("%s: the %v is not confirmed, so the record may be delivered again: %v",

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"net/http"
 	"net/http/httptrace"
@@ -20,14 +19,8 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-const (
-	// metadataBytesMax limits the key and the headers of a record in a request. Servers often refuse 8 KiB.
-	metadataBytesMax = 4 << 10
-	// responseBytesMax is how much of a response is read, so that its connection can be used again.
-	responseBytesMax = 64 << 10
-	retryAfterMax    = time.Hour
-	refusedInARowMax = 5
-)
+// metadataBytesMax limits the key and the headers of a record in a request. Servers often refuse 8 KiB.
+const metadataBytesMax = 4 << 10
 
 // Endpoint is a URL to which records are posted.
 type Endpoint struct {
@@ -46,34 +39,76 @@ func newHTTPClient(concurrency int) *http.Client {
 	}
 }
 
-// post sends a record, and returns the acknowledgement as process does. While no connection can be made, it
-// tries again, so that an outage of the endpoint does not use up the attempts of one record after another.
+// awaitTurn waits until a record may be sent. If it returns false, status is the record's acknowledgement.
+func (r *runner) awaitTurn(ctx context.Context, d *delivery) (status kgo.AckStatus, ok bool) {
+	for {
+		maySend, postponement := r.health.admit(d.id(), time.Now())
+		switch {
+		case maySend:
+			return noAck, true
+		case postponement > 0:
+			return d.postpone(postponement), false
+		case r.sleep(ctx, probeIntervalMin): // and soon notice that a probe has succeeded
+		case ctx.Err() != nil:
+			return r.afterStop(ctx, d), false
+		default: // the worker is interrupted
+			return d.postpone(0), false
+		}
+	}
+}
+
+// post sends a record, and returns the acknowledgement as process does.
 func (r *runner) post(ctx context.Context, d *delivery) (kgo.AckStatus, error) {
-	var response *http.Response
-	var err error
-	r.retryWhileUnavailable(ctx, func() error {
-		var isConnected atomic.Bool
-		trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { isConnected.Store(true) }}
-		response, err = r.http.Do(r.newRequest(httptrace.WithClientTrace(ctx, trace), d)) //nolint:bodyclose // below
-		if failed, ok := errors.AsType[*url.Error](err); ok {
-			err = failed.Err // the URL may be a secret
-		}
-		if err == nil || isConnected.Load() {
-			return nil
-		}
-		return fmt.Errorf("cannot reach %s: %w", r.Post.URL.Host, err)
-	})
+	var isConnected atomic.Bool
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { isConnected.Store(true) }}
+	sent := time.Now()
+	response, err := r.http.Do(r.newRequest(httptrace.WithClientTrace(ctx, trace), d)) //nolint:bodyclose // outcomeOf
+	if failed, ok := errors.AsType[*url.Error](err); ok {
+		err = failed.Err // the URL may be a secret
+	}
+	o := outcome{meaning: mayPass}
 	switch {
 	case err == nil:
-		return r.judge(ctx, d, response)
-	case ctx.Err() != nil || r.interrupted.Err() != nil:
-		status := r.afterStop(ctx, d)
-		if status == kgo.AckRelease {
-			d.failure = "no response within --command-timeout"
-		}
-		return status, nil
+		o = outcomeOf(response)
+	case ctx.Err() != nil && !errors.Is(context.Cause(ctx), errTimeout):
+		return r.afterStop(ctx, d), nil
+	case !isConnected.Load():
+		o = outcome{meaning: endpointIsBusy, text: fmt.Sprintf("cannot reach %s: %v", r.Post.URL.Host, err)}
+	case ctx.Err() != nil:
+		o.text = "no response within --command-timeout"
+	default:
+		o.text = "the request has failed: " + err.Error()
 	}
-	d.failure = "the request has failed: " + err.Error()
+	if o.meaning != isAccepted {
+		return r.judge(d, o)
+	}
+	if r.health.noteSuccess(d.id(), sent) {
+		r.warnf("the endpoint accepts records again")
+	}
+	return kgo.AckAccept, nil
+}
+
+// judge returns what a failed request means for its record.
+func (r *runner) judge(d *delivery, o outcome) (kgo.AckStatus, error) {
+	v := verdict{isURLWrong: true}
+	if o.meaning != settingsAreWrong {
+		v = r.health.noteFailure(d.id(), o, time.Now())
+	}
+	if v.isURLWrong {
+		return d.postpone(v.postponement), fmt.Errorf("the URL or its credentials are wrong (%s), so %s stays in "+
+			"the queue; redirects are not followed", o.text, describe(d))
+	}
+	if v.beginsOutage {
+		r.warnf("the endpoint is failing (%s); slowing down until it accepts a record", o.text)
+	}
+	d.failure = o.text
+	switch {
+	case !v.counts:
+		return d.postpone(v.postponement), nil
+	case o.isFinal():
+		r.health.forget(d.id())
+		return kgo.AckReject, nil
+	}
 	return kgo.AckRelease, nil
 }
 
@@ -126,71 +161,12 @@ func contentType(value []byte) string {
 	}
 }
 
-// judge closes a response, and returns what it means for the record.
-func (r *runner) judge(ctx context.Context, d *delivery, response *http.Response) (kgo.AckStatus, error) {
-	body, _ := io.ReadAll(io.LimitReader(response.Body, responseBytesMax)) // the status alone decides
-	_ = response.Body.Close()
-	status := response.StatusCode
-	if status/100 == 2 {
-		r.refusedInARow.Store(0)
-		return kgo.AckAccept, nil
-	}
-	outcome := fmt.Sprintf("HTTP %d", status)
-	if len(body) > 0 {
-		outcome += fmt.Sprintf(" %.200q", bytes.TrimSpace(body))
-	}
-	// These two may concern the record, or the URL and its credentials.
-	isRefused := status == http.StatusForbidden || status == http.StatusNotFound
-	mayBeWrongURL := isRefused && d.attempt == 1 && r.refusedInARow.Add(1) >= refusedInARowMax
-	switch {
-	// These would make a dead letter of every record.
-	case status/100 == 3, status == http.StatusUnauthorized, status == http.StatusProxyAuthRequired,
-		status == http.StatusMethodNotAllowed, mayBeWrongURL:
-		return noAck, fmt.Errorf("the URL or its credentials are wrong (%s), so %s stays in the queue; "+
-			"redirects are not followed", outcome, describe(d))
-	case status/100 == 5, status == http.StatusRequestTimeout, status == http.StatusTooEarly,
-		status == http.StatusTooManyRequests, isRefused:
-		d.failure = outcome
-		// The record stays locked meanwhile, so that no other worker sends it too early.
-		r.pauseFor(parseRetryAfter(response.Header.Get("Retry-After")))
-		r.awaitPause(ctx)
-		return kgo.AckRelease, nil
-	}
-	d.failure = outcome
-	return kgo.AckReject, nil
-}
-
-// parseRetryAfter returns 0 for a header that is missing or invalid.
-func parseRetryAfter(text string) time.Duration {
-	if seconds, err := strconv.ParseUint(text, 10, 32); err == nil {
-		return min(time.Duration(seconds)*time.Second, retryAfterMax)
-	}
-	if at, err := http.ParseTime(text); err == nil {
-		return min(time.Until(at), retryAfterMax)
-	}
-	return 0
-}
-
-// pauseFor keeps all runners from sending requests.
-func (w *worker) pauseFor(d time.Duration) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if end := time.Now().Add(d); end.After(w.mu.pausedUntil) {
-		w.mu.pausedUntil = end
-	}
-}
-
-// awaitPause reports whether the pause is over. It gives up if ctx ends or the worker is interrupted.
-func (w *worker) awaitPause(ctx context.Context) bool {
+// awaitPause returns once the endpoint wants requests again, or the worker takes no more records.
+func (w *worker) awaitPause() {
 	for {
-		w.mu.Lock()
-		left := time.Until(w.mu.pausedUntil)
-		w.mu.Unlock()
-		if left <= 0 {
-			return true
-		}
-		if !w.sleep(ctx, left) {
-			return false
+		left := w.health.pauseLeft(time.Now())
+		if left <= 0 || !w.sleep(w.polling, left) {
+			return
 		}
 	}
 }

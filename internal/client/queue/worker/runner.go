@@ -54,7 +54,7 @@ func (w *worker) runCommands() error {
 	defer r.close()
 	<-w.joining.Done() // until the worker has reached the group's coordinator
 	for w.reserve() {  // until the worker's limit of deliveries is used up
-		w.awaitPause(w.polling)
+		w.awaitPause()
 		d, err := r.poll()
 		if d == nil || err != nil {
 			return err
@@ -68,7 +68,7 @@ func (w *worker) runCommands() error {
 		status = r.settle(d, status)
 		// A record is exhausted if it has failed on its last attempt.
 		isExhausted := r.reportFailure(d, status)
-		w.end(status, isExhausted)
+		w.end(status, isExhausted, d.postponement != nil)
 		if err != nil {
 			return err
 		}
@@ -108,8 +108,10 @@ func (r *runner) process(d *delivery) (kgo.AckStatus, error) {
 	defer stop(nil)
 	// Either watcher stops the work, with its reason as the cause.
 	watchers.Go(func() { stop(r.holdLock(ctx, d)) })
-	if !r.awaitPause(ctx) {
-		return r.afterStop(ctx, d), nil
+	if r.Post != nil {
+		if status, ok := r.awaitTurn(ctx, d); !ok {
+			return status, nil
+		}
 	}
 	watchers.Go(func() { stop(r.awaitLimit(ctx, d)) })
 	if r.Schemas != nil {

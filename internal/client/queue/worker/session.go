@@ -51,8 +51,34 @@ type delivery struct {
 	keepsLock      bool          // the next leader keeps the lock
 	jobTimeout     time.Duration // the lock duration of a queue, or 0
 
-	failure      string // the command's exit status or timeout, if that counts against the record
+	failure      string // the command's exit status or timeout, or the outcome of the request
 	attemptLimit int64  // the queue's delivery count limit; 0 if unknown
+	// postponement is set if the record is released without being at fault, and says for how long.
+	postponement *time.Duration
+}
+
+func (d *delivery) id() recordID { return recordID{d.topicPartition, d.Offset} }
+
+// postpone returns the acknowledgement that returns the record without spending an attempt.
+func (d *delivery) postpone(wait time.Duration) kgo.AckStatus {
+	d.postponement = &wait
+	return kgo.AckRelease
+}
+
+// acknowledge returns nil once the broker of the record's session has confirmed the acknowledgement.
+func (d *delivery) acknowledge(status kgo.AckStatus, timeout time.Duration) error {
+	return d.session.acknowledge(d.topicPartition, d.Offset, status, d.tagsFor(status), timeout)
+}
+
+func (d *delivery) tagsFor(status kgo.AckStatus) (tags kmsg.Tags) {
+	switch {
+	case status == kgo.AckRenew: // the record is still being worked on
+	case d.postponement != nil:
+		tags.Set(wire.PostponeTag, binary.BigEndian.AppendUint32(nil, uint32(d.postponement.Milliseconds())))
+	case d.failure != "":
+		tags.Set(wire.FailureTag, []byte(d.failure))
+	}
+	return tags
 }
 
 // session is a share session with one broker (KIP-932). It is not safe for concurrent use.
@@ -175,19 +201,22 @@ func (s *session) decode(p partition, result *kmsg.ShareFetchResponseTopicPartit
 	if fetched.Err != nil {
 		status = kgo.AckRelease
 	}
-	err := s.acknowledge(p, acquired.FirstOffset, status, ackTimeout)
+	err := s.acknowledge(p, acquired.FirstOffset, status, kmsg.Tags{}, ackTimeout)
 	return nil, admin.TranslateFor(cmp.Or(fetched.Err, err), p.topic)
 }
 
 var errSessionLost = errors.New("the connection to the broker was lost")
 
 // acknowledge returns nil once the broker has confirmed the acknowledgement.
-func (s *session) acknowledge(p partition, offset int64, status kgo.AckStatus, timeout time.Duration) error {
+func (s *session) acknowledge(
+	p partition, offset int64, status kgo.AckStatus, tags kmsg.Tags, timeout time.Duration,
+) error {
 	if !s.isOpen() {
 		return errSessionLost
 	}
 	req := kmsg.NewPtrShareFetchRequest()
 	req.MaxBytes = 0 // fetches nothing
+	req.UnknownTags = tags
 	req.IsRenewAck = status == kgo.AckRenew
 	addPartition(req, p).AcknowledgementBatches = []kmsg.ShareFetchRequestTopicPartitionAcknowledgementBatch{
 		{FirstOffset: offset, LastOffset: offset, AcknowledgeTypes: []int8{int8(status)}},

@@ -33,6 +33,7 @@ import (
 
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/client/recordjson"
+	"github.com/moldau/moldau/internal/kit/metric"
 )
 
 // Options configures Run. Max and Idle do not apply if they are 0.
@@ -56,6 +57,8 @@ type Options struct {
 	Stdout, Stderr io.Writer
 	// Connect returns a client with additional options, which reports broken connections to warnings.
 	Connect func(ctx context.Context, warnings io.Writer, opts ...kgo.Opt) (*kgo.Client, error)
+	// ServeMetrics calls write for each scrape, until stop is called. It may be nil.
+	ServeMetrics func(write func(*metric.Writer)) (stop func(), err error)
 }
 
 // Result counts the deliveries by their outcome.
@@ -63,6 +66,8 @@ type Result struct {
 	Accepted int64 `json:"accepted"`
 	Released int64 `json:"released"`
 	Rejected int64 `json:"rejected"`
+	// Postponed deliveries have spent no attempt, because the endpoint may have been at fault.
+	Postponed int64 `json:"postponed"`
 	// Exhausted deliveries have failed on the last attempt, so their records are dead. They count as
 	// Released if the queue's limit cannot be read.
 	Exhausted int64 `json:"exhausted"`
@@ -79,6 +84,14 @@ func Run(ctx context.Context, o Options) (Result, error) {
 	var output sync.Mutex
 	w.Stdout = serialized(o.Stdout, &output)
 	w.Stderr = serialized(o.Stderr, &output)
+
+	if o.ServeMetrics != nil {
+		stop, err := o.ServeMetrics(w.writeMetrics)
+		if err != nil {
+			return Result{}, err
+		}
+		defer stop()
+	}
 
 	// Stopping ends the polls. Interrupting also ends the commands, after the grace period.
 	interrupted, interrupt := context.WithCancel(ctx)
@@ -141,18 +154,17 @@ type worker struct {
 	markJoined  context.CancelFunc // ends joining
 
 	http          *http.Client
-	refusedInARow atomic.Int32 // the new records for which the endpoint has returned 403 or 404
-	isLimitDenied atomic.Bool  // the user may not read the limit of attempts
+	health        health
+	isLimitDenied atomic.Bool // the user may not read the limit of attempts
 
 	mu struct {
 		sync.Mutex
-		result      Result
-		reserved    int64                // how often a runner has asked to fetch a record
-		started     int64                // commands that have begun
-		running     int                  // commands that have begun and not ended
-		lastActive  time.Time            // when the latest command ended
-		pausedUntil time.Time            // as an endpoint has asked
-		warned      map[string]time.Time // when each recent warning was written
+		result     Result
+		reserved   int64                // how often a runner has asked to fetch a record
+		started    int64                // commands that have begun
+		running    int                  // commands that have begun and not ended
+		lastActive time.Time            // when the latest command ended
+		warned     map[string]time.Time // when each recent warning was written
 	}
 }
 
@@ -181,7 +193,7 @@ func (w *worker) begin() bool {
 }
 
 // end counts a delivery. status is the acknowledgement that the broker has confirmed, or noAck.
-func (w *worker) end(status kgo.AckStatus, isExhausted bool) {
+func (w *worker) end(status kgo.AckStatus, isExhausted, isPostponed bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.mu.running--
@@ -191,6 +203,8 @@ func (w *worker) end(status kgo.AckStatus, isExhausted bool) {
 		w.mu.result.Exhausted++
 	case status == kgo.AckAccept:
 		w.mu.result.Accepted++
+	case status == kgo.AckRelease && isPostponed:
+		w.mu.result.Postponed++
 	case status == kgo.AckRelease:
 		w.mu.result.Released++
 	case status == kgo.AckReject:

@@ -24,6 +24,18 @@ tests:
           - {labels: '{connector="migrated"}', value: 1}
           - {labels: '{connector="retries"}', value: 1}
           - {labels: '{connector="table"}', value: 2}
+  - name: the endpoint of one queue is down, and that of another limits the rate
+    interval: 1m
+    input_series:
+      - {series: 'moldau_queue_worker_endpoint_failing{group="down"}', values: 1x15}
+      - {series: 'moldau_queue_worker_deliveries_total{group="down", outcome="accepted"}', values: 7x15}
+      - {series: 'moldau_queue_worker_endpoint_failing{group="limited"}', values: 1x15}
+      - {series: 'moldau_queue_worker_deliveries_total{group="limited", outcome="accepted"}', values: 0+10x15}
+    promql_expr_test:
+      - expr: count by (group) (ALERTS{alertname="MoldauQueueEndpointFailing", alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{group="down"}', value: 1}
   - name: an Iceberg sink has exited, one falls behind, and one keeps up
     interval: 1m
     input_series:

@@ -1,0 +1,95 @@
+package worker
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+	"time"
+)
+
+const (
+	// responseBytesMax is how much of a response is read, so that its connection can be used again.
+	responseBytesMax = 64 << 10
+	retryAfterMax    = time.Hour
+)
+
+// outcome is the result of a request.
+type outcome struct {
+	meaning    meaning
+	status     int // 0 without a response
+	retryAfter time.Duration
+	text       string
+}
+
+// meaning classifies a status by RFC 9110. Whether the last three concern the record is for health to say.
+type meaning int
+
+const (
+	isAccepted       meaning = iota
+	settingsAreWrong         // no request with this URL, method and login can succeed
+	endpointIsBusy           // or unreachable, which says nothing about the record
+	mayPass                  // the same request may succeed later
+	isRefused                // likewise, but a wrong URL has the same effect
+	isInvalid                // the same request would fail again
+)
+
+// outcomeOf closes a response.
+func outcomeOf(response *http.Response) outcome {
+	body, _ := io.ReadAll(io.LimitReader(response.Body, responseBytesMax)) // the status alone decides
+	_ = response.Body.Close()
+	o := outcome{meaning: meaningOf(response.StatusCode), status: response.StatusCode}
+	if o.meaning == isAccepted {
+		return o
+	}
+	o.text = fmt.Sprintf("HTTP %d", o.status)
+	body = bytes.TrimSpace(body)
+	if len(body) > 0 {
+		o.text += fmt.Sprintf(" %.200q", body)
+	}
+	if wait := parseRetryAfter(response.Header.Get("Retry-After")); wait > 0 && o.meaning != settingsAreWrong {
+		o.meaning = endpointIsBusy
+		o.retryAfter = wait
+	}
+	return o
+}
+
+func meaningOf(status int) meaning {
+	switch status {
+	case http.StatusUnauthorized, http.StatusMethodNotAllowed, http.StatusProxyAuthRequired,
+		http.StatusRequestURITooLong, http.StatusUpgradeRequired, http.StatusHTTPVersionNotSupported:
+		return settingsAreWrong
+	case http.StatusTooManyRequests, http.StatusNetworkAuthenticationRequired: // both of RFC 6585
+		return endpointIsBusy
+	case http.StatusForbidden, http.StatusNotFound, http.StatusGone:
+		return isRefused
+	// With an Idempotency-Key, 409 means that an earlier request for the record is still running.
+	case http.StatusRequestTimeout, http.StatusConflict, http.StatusMisdirectedRequest, http.StatusLocked,
+		http.StatusTooEarly:
+		return mayPass
+	}
+	switch status / 100 {
+	case 2:
+		return isAccepted
+	case 3:
+		return settingsAreWrong
+	case 4:
+		return isInvalid
+	}
+	return mayPass
+}
+
+// isFinal reports whether a record that is at fault needs no further attempt.
+func (o outcome) isFinal() bool { return o.meaning == isInvalid || o.status == http.StatusGone }
+
+// parseRetryAfter returns 0 for a header that is missing or invalid.
+func parseRetryAfter(text string) time.Duration {
+	if seconds, err := strconv.ParseUint(text, 10, 32); err == nil {
+		return min(time.Duration(seconds)*time.Second, retryAfterMax)
+	}
+	if at, err := http.ParseTime(text); err == nil {
+		return min(time.Until(at), retryAfterMax)
+	}
+	return 0
+}
