@@ -22,6 +22,17 @@ groups:
                 + kafka_consumergroup_deleted_unread{job=~"moldau.*"}
               ),
             0)
+      # A pipe that has reached its --until copies its offsets to a second group. Neither is expected to advance.
+      - record: moldau_pipe_finished_offset
+        expr: |
+          max by (job, consumergroup, topic, partition) (
+            kafka_consumergroup_current_offset{job=~"moldau.*", consumergroup=~"moldau-pipe-.*[.]finished"})
+          or
+              max by (job, consumergroup, topic, partition) (kafka_consumergroup_current_offset{job=~"moldau.*"})
+            ==
+              max by (job, consumergroup, topic, partition) (label_replace(
+                kafka_consumergroup_current_offset{job=~"moldau.*", consumergroup=~"moldau-pipe-.*[.]finished"},
+                "consumergroup", "$1", "consumergroup", "(.*)[.]finished"))
       # The end of a partition when it was first seen assigned and without a commit. The rule keeps its own value.
       # A partition has no series before its first record, and for a moment while its leader changes.
       - record: moldau_group_uncommitted_since_offset
@@ -264,6 +275,7 @@ groups:
         expr: |
           sum by (job, consumergroup, topic) (
             kafka_consumergroup_lag{job=~"moldau.*", consumergroup!~".*[.]moldau-redrive"} > 100
+            unless moldau_pipe_finished_offset
             and
             sum by (job, consumergroup, topic, partition) (changes(kafka_consumergroup_current_offset{job=~"moldau.*"}[10m])) == 0
             or
@@ -281,6 +293,7 @@ groups:
         expr: |
           sum by (job, consumergroup, topic) (
             kafka_consumergroup_deleted_unread{job=~"moldau.*"} > 1
+            unless moldau_pipe_finished_offset
             and
               max by (job, topic, partition) (kafka_topic_partition_oldest_offset{job=~"moldau.*"} offset 1m)
             - on (job, topic, partition) group_right
@@ -479,6 +492,9 @@ groups:
         expr: |
           max by (connector) (max_over_time(moldau_pipe_active[7d]))
           unless min by (connector) (moldau_pipe_running) == 1
+          unless (
+            min by (connector) (last_over_time(moldau_pipe_has_range[7d])) == 1
+            unless max by (connector) (moldau_pipe_active))
         for: 5m
         labels: {severity: critical}
         annotations:

@@ -75,6 +75,7 @@ func TestPipeRoutesARange(t *testing.T) {
 	s.expectPipe(exitUsage, "would read what it writes", "loop", "--topics", "in", "--to", "in")
 	s.expectPipe(exitFailed, "its destination in is an input", "loop", "--topics", "in", "--to", `"i" + "n"`)
 	s.expectPipe(exitFailed, "the topic absent does not exist", "typo", "--topics", "in", "--to", "absent")
+	s.mustRun("", "pipe", "forget", "loop")
 	s.mustRun("", "topic", "trim-prefix", "in", "--before", "2", "--yes")
 	s.expectPipe(exitFailed, "has lost the records", "loop", "--topics", "in", "--to", "to-1")
 }

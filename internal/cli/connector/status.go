@@ -93,6 +93,9 @@ func writeConnector(w io.Writer, s admin.ConnectorStatus, now time.Time) {
 		fields = append(fields, "Position", command.OrDash(s.Position), "Retained WAL",
 			command.FormatOptionalBytes(s.RetainedWALBytes))
 	}
+	if s.Expressions != "" {
+		fields = append(fields, "Expressions", s.Expressions, "Digest", s.ExpressionsDigest)
+	}
 	if s.Error != "" {
 		fields = append(fields, "Error", s.Error, "Hint", command.OrDash(s.Hint))
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/moldau/moldau/internal/cli/command"
 	"github.com/moldau/moldau/internal/client/recordjson"
 	"github.com/moldau/moldau/internal/config"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // readExpression returns the argument of a flag, or the content of the file that it names as @FILE. An empty one
@@ -43,6 +44,20 @@ func joinExpressions(flag string, arguments []string, operator string) (string, 
 	}
 	// The line breaks end their comments.
 	return "(" + strings.Join(expressions, "\n) "+operator+" (") + "\n)", nil
+}
+
+// describeExpressions returns the flags for the status. Each expression may be empty.
+func describeExpressions(filter, route, edit string) string {
+	var flags []string
+	add := func(flag, expression string) {
+		if expression != "" {
+			flags = append(flags, flag+" "+humanize.ShellWord(recordjson.WithoutStrings(expression)))
+		}
+	}
+	add("--filter", filter)
+	add("--to", route)
+	add("--map", edit)
+	return strings.Join(flags, " ")
 }
 
 var secretArgument = regexp.MustCompile(`^([A-Za-z_]\w*)=(.+)$`)

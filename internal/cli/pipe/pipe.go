@@ -23,10 +23,9 @@ import (
 
 type flags struct {
 	options                      pipe.Options
-	to, toContext                string
+	to                           string
 	filters, edits               []string
 	secretFiles, secretVariables []string
-	from, until                  string
 	keyFormat, valueFormat       string
 	metricsAddress               string
 	dryRun                       bool
@@ -41,7 +40,7 @@ func New(c *command.CLI) *cobra.Command {
 		Long: `Copy the records of topics to other topics until interrupted, or up to --until. In one
 cluster, each record has its effect exactly once for readers with read_committed. With
 --to-context, a failure may repeat records. Processes with the same NAME share the work,
-and continue where the pipe has stopped.
+and continue where the pipe has stopped. A NAME keeps its destination and its --from.
 
 --filter is an expression as for 'moldau consume'. --map is jq that returns the record
 with changes to .value, .key, .headers, .timestamp or .topic, several times or not at all.
@@ -64,14 +63,14 @@ a filter on the value, and stays a tombstone. --from and --until are positions a
 	set.SortFlags = false
 	set.StringSliceVar(&f.options.Topics, "topics", nil, "topics to read")
 	set.StringVar(&f.to, "to", "", "topic to write, or an expression for it (default with --to-context: the same name)")
-	set.StringVar(&f.toContext, "to-context", "", "write to the cluster of this context")
+	set.StringVar(&f.options.TargetName, "to-context", "", "write to the cluster of this context")
 	set.StringArrayVar(&f.filters, "filter", nil, "pass only the records for which this expression is true; repeatable")
 	set.StringArrayVar(&f.edits, "map", nil, "jq expression that returns the changed record; several apply in order")
 	set.StringArrayVar(&f.secretFiles, "secret-file", nil, "NAME=FILE with the key for hmac($NAME); repeatable")
 	set.StringArrayVar(&f.secretVariables, "secret-env", nil, "NAME=VARIABLE with the key for hmac($NAME); repeatable")
 	set.StringVar(&f.options.Rejects, "rejects", "", "topic in the source cluster for the records that fail")
-	set.StringVar(&f.from, "from", "start", "position at which a new pipe starts")
-	set.StringVar(&f.until, "until", "", "position to stop at, exclusive; by default, wait for new records")
+	set.StringVar(&f.options.FromText, "from", "", "position at which a new pipe starts (default: start)")
+	set.StringVar(&f.options.UntilText, "until", "", "position to stop at, exclusive; by default, wait for new records")
 	set.BoolVar(&f.dryRun, "dry-run", false, "print the first results, and write and commit nothing")
 	set.BoolVar(&f.options.DropsTombstones, "drop-tombstones", false, "leave out the records whose value is null")
 	set.BoolVar(&f.options.IsPlain, "plain", false, "write decoded JSON, and use no schema in the destination")
@@ -80,7 +79,8 @@ a filter on the value, and stays a tombstone. --from and --until are positions a
 	set.StringVar(&f.metricsAddress, "metrics-address", "", "host:port on which to serve /metrics (default: none)")
 	cmd.AddCommand(
 		connector.NewStatus(c, admin.Pipes),
-		connector.NewForget(c, admin.Pipes, "Its offsets stay in the group moldau-pipe-NAME."),
+		connector.NewForget(c, admin.Pipes,
+			"The name may then get another destination. Its offsets stay in the group moldau-pipe-NAME."),
 	)
 	return cmd
 }
@@ -115,11 +115,11 @@ func (f *flags) parse(c *command.CLI, clientID string) (err error) {
 	if err := f.checkTopics(); err != nil {
 		return err
 	}
-	if o.From, err = admin.ParsePosition(f.from, c.Now()); err != nil {
+	if o.From, err = admin.ParsePosition(cmp.Or(o.FromText, "start"), c.Now()); err != nil {
 		return command.Usagef("--from: %v", err)
 	}
-	if f.until != "" {
-		until, err := admin.ParsePosition(f.until, c.Now())
+	if o.UntilText != "" {
+		until, err := admin.ParsePosition(o.UntilText, c.Now())
 		if err != nil {
 			return command.Usagef("--until: %v", err)
 		}
@@ -135,13 +135,13 @@ func (f *flags) parse(c *command.CLI, clientID string) (err error) {
 		return command.Usagef("--value-format: %v", err)
 	}
 	o.Source = clusterOf(c, clientID)
-	o.Destination = cmp.Or(f.to, ".topic")
-	if f.toContext == "" {
+	o.Destination = cmp.Or(o.To, recordjson.WithoutStrings(f.to), ".topic")
+	if o.TargetName == "" {
 		return nil
 	}
-	other := c.WithContext(f.toContext)
+	other := c.WithContext(o.TargetName)
 	o.Target = new(clusterOf(other, clientID))
-	o.Destination += " in " + f.toContext
+	o.Destination += " in " + o.TargetName
 	_, err = other.Target()
 	return err
 }
@@ -173,13 +173,14 @@ func (f *flags) compile(c *command.CLI) (err error) {
 	if f.options.Mapping, err = recordjson.NewMapping(filter, route, edit, secrets); err != nil {
 		return command.AsUsageError(err)
 	}
+	f.options.Expressions = describeExpressions(filter, route, edit)
 	return nil
 }
 
 func (f *flags) checkTopics() error {
 	o := &f.options
 	o.Topics = slices.Compact(slices.Sorted(slices.Values(o.Topics)))
-	isLocal := f.toContext == ""
+	isLocal := o.TargetName == ""
 	switch {
 	case len(o.Topics) == 0:
 		return command.Usagef("--topics is required")

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -26,7 +27,7 @@ const (
 )
 
 // StatusTopic returns the compacted topic with one partition to which the active process of each
-// connector writes its ConnectorStatus. Nothing but reports depends on its records.
+// connector writes its ConnectorStatus. A pipe also keeps its definition there.
 func (s ConnectorSystem) StatusTopic() string { return connectorname.StatusTopic(string(s)) }
 
 // ConnectorReportInterval is the longest time between two reports of a connector.
@@ -74,6 +75,11 @@ type ConnectorStatus struct {
 	Inspected time.Time `json:"inspected,omitzero"`
 	// Warnings concern no single table, and include their remedies.
 	Warnings []string `json:"warnings,omitempty"`
+
+	// Expressions are the flags with which a pipe filters, routes and changes records, without their strings.
+	// ExpressionsDigest is a hash of that text.
+	Expressions       string `json:"expressions,omitempty"`
+	ExpressionsDigest string `json:"expressionsDigest,omitempty"`
 
 	Position         string           `json:"position,omitempty"`         // a source's committed LSN
 	RetainedWALBytes *int64           `json:"retainedWalBytes,omitempty"` // by a source's slot
@@ -200,6 +206,19 @@ func (cl *Client) countMembers(ctx context.Context, group string) *int64 {
 }
 
 func (cl *Client) readConnectorReports(ctx context.Context, topic string) (map[string]ConnectorStatus, error) {
+	values, err := cl.readLatestValues(ctx, topic)
+	reports := map[string]ConnectorStatus{}
+	for key, value := range values {
+		var s ConnectorStatus
+		if json.Unmarshal(value, &s) == nil {
+			reports[key] = s
+		}
+	}
+	return reports, err
+}
+
+// readLatestValues returns the value of each key of a status topic.
+func (cl *Client) readLatestValues(ctx context.Context, topic string) (map[string][]byte, error) {
 	starts, err := cl.Kadm.ListStartOffsets(ctx, topic)
 	if err = cmp.Or(err, starts.Error()); err != nil {
 		return nil, err
@@ -209,20 +228,50 @@ func (cl *Client) readConnectorReports(ctx context.Context, topic string) (map[s
 		return nil, err
 	}
 	all := OffsetRange{starts[topic][0].Offset, ends[topic][0].Offset}
-	reports := map[string]ConnectorStatus{}
+	values := map[string][]byte{}
 	err = cl.ReadRecords(ctx, topic, 0 /* partition */, all, func(r Record) {
-		var s ConnectorStatus
 		if r.Value == nil {
-			delete(reports, string(r.Key))
-		} else if json.Unmarshal(r.Value, &s) == nil {
-			reports[string(r.Key)] = s
+			delete(values, string(r.Key))
+		} else {
+			values[string(r.Key)] = slices.Clone(r.Value)
 		}
 	})
-	return reports, err
+	return values, err
 }
 
-// ForgetConnector deletes the report of a connector. One that still runs reports again.
+// definitionPrefix and a pipe's name are the key of its definition.
+const definitionPrefix = "definition."
+
+// PipeDefinitions returns what WritePipeDefinition has stored, by name.
+func (cl *Client) PipeDefinitions(ctx context.Context) (map[string][]byte, error) {
+	values, err := cl.readLatestValues(ctx, Pipes.StatusTopic())
+	if err != nil && !errors.Is(err, kerr.UnknownTopicOrPartition) {
+		return nil, TranslateFor(err, Pipes.StatusTopic())
+	}
+	definitions := map[string][]byte{}
+	for key, value := range values {
+		if name, isDefinition := strings.CutPrefix(key, definitionPrefix); isDefinition {
+			definitions[name] = value
+		}
+	}
+	return definitions, nil
+}
+
+// WritePipeDefinition stores the definition of a pipe, or deletes it for nil. It must not be a JSON object,
+// which readers of the topic would take for a report.
+func (cl *Client) WritePipeDefinition(ctx context.Context, name string, definition []byte) error {
+	r := &kgo.Record{Topic: Pipes.StatusTopic(), Key: []byte(definitionPrefix + name), Value: definition}
+	return TranslateFor(cl.Kafka.ProduceSync(ctx, r).FirstErr(), r.Topic)
+}
+
+// ForgetConnector deletes the report of a connector, and the definition of a pipe. One that still runs
+// reports again.
 func (cl *Client) ForgetConnector(ctx context.Context, system ConnectorSystem, kind ConnectorKind, name string) error {
+	if system == Pipes {
+		if err := cl.WritePipeDefinition(ctx, name, nil); err != nil {
+			return err
+		}
+	}
 	tombstone := &kgo.Record{Topic: system.StatusTopic(), Key: []byte(system.ID(kind, name))}
 	return TranslateFor(cl.Kafka.ProduceSync(ctx, tombstone).FirstErr(), system.StatusTopic())
 }

@@ -4,17 +4,17 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/connector"
+	"github.com/moldau/moldau/internal/proto/connectorname"
 )
 
 func (p *Pipe) group() string { return p.runner.ID() }
 
-// committedOffsets returns the offsets of the pipe's group.
+// committedOffsets returns the offsets of the pipe's group, also in topics that it no longer reads.
 func (p *Pipe) committedOffsets(ctx context.Context, cl *admin.Client) (admin.Offsets, error) {
 	fetched, err := cl.Kadm.FetchOffsets(ctx, p.group())
 	if err = cmp.Or(err, fetched.Error()); err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
@@ -23,7 +23,7 @@ func (p *Pipe) committedOffsets(ctx context.Context, cl *admin.Client) (admin.Of
 	committed := admin.Offsets{}
 	for topic, partitions := range fetched {
 		for partition, offset := range partitions {
-			if offset.At >= 0 && slices.Contains(p.options.Topics, topic) {
+			if offset.At >= 0 {
 				committed.Set(topic, partition, offset.At)
 			}
 		}
@@ -35,6 +35,8 @@ func (p *Pipe) committedOffsets(ctx context.Context, cl *admin.Client) (admin.Of
 type starts struct {
 	all         admin.Offsets
 	uncommitted admin.Offsets
+	committed   admin.Offsets
+	from        admin.Offsets // of Options.From
 	bounds      admin.OffsetBounds
 }
 
@@ -64,22 +66,20 @@ func (p *Pipe) resolveRange(ctx context.Context, cl *admin.Client) (starts, erro
 	if err != nil {
 		return starts{}, err
 	}
-	s := starts{all: admin.Offsets{}, uncommitted: admin.Offsets{}, bounds: bounds}
+	s := starts{all: admin.Offsets{}, uncommitted: admin.Offsets{}, committed: committed, from: from, bounds: bounds}
 	for topic, numbers := range partitions {
-		if len(committed[topic]) > 0 { // any other partition was added since, and must be read whole
-			from[topic] = bounds.Start[topic]
+		first := from[topic]
+		if len(committed[topic]) > 0 || p.hasStarted { // any other partition is new, and must be read whole
+			first = bounds.Start[topic]
 		}
 		for _, partition := range numbers {
 			offset, isCommitted := committed[topic][partition]
 			if !isCommitted {
-				offset = from[topic][partition]
+				offset = first[partition]
 				s.uncommitted.Set(topic, partition, offset)
 			}
 			s.all.Set(topic, partition, offset)
 		}
-	}
-	if len(committed) > 0 && !p.isRetry {
-		p.runner.Log.Info("continuing at the committed offsets; --from applies only to new topics", "group", p.group())
 	}
 	return s, nil
 }
@@ -111,6 +111,41 @@ func resolveWithin(
 		}
 	}
 	return offsets, nil
+}
+
+// begin checks and stores the definition of the pipe, and then its first offsets.
+func (p *Pipe) begin(ctx context.Context, cl *admin.Client, s starts) error {
+	definition, err := p.checkDefinition(ctx, cl, s)
+	if err != nil {
+		return err
+	}
+	if definition != nil {
+		if err := cl.WritePipeDefinition(ctx, p.runner.Name, definition); err != nil {
+			return err
+		}
+	}
+	if err := p.commitStarts(ctx, cl, s); err != nil {
+		return err
+	}
+	if len(s.committed) > 0 && !p.hasStarted {
+		p.runner.Log.Info("continuing at the committed offsets; --from applies only to new topics", "group", p.group())
+	}
+	p.hasStarted = true
+	return nil
+}
+
+// markFinished copies the offsets to a second group. While the two are equal, the alerts know that the lag of
+// the pipe is intended. The pipe may not delete its group, and a later run continues from it.
+func (p *Pipe) markFinished(ctx context.Context, cl *admin.Client) {
+	group := connectorname.FinishedGroup(p.group())
+	committed, err := p.committedOffsets(ctx, cl)
+	if err == nil {
+		err = cl.Kadm.CommitAllOffsets(ctx, group, committed.ToCommitOffsets())
+	}
+	if err != nil {
+		p.runner.Log.Warn("cannot mark the range as finished, so its lag may raise an alert",
+			"group", group, "error", err)
+	}
 }
 
 // commitStarts fixes where the pipe begins. A position such as "end" would otherwise move with each restart,

@@ -4,7 +4,8 @@
 // of each poll together with the group's offsets, so each record has its effect exactly once. Between two
 // clusters, the offsets are committed after the output is acknowledged, so a failure may repeat records.
 //
-// A pipe keeps no state but those offsets. After any error, it starts a new session from them.
+// A pipe keeps no state but those offsets and its definition. After any error, it starts a new
+// session from them.
 package pipe
 
 import (
@@ -26,18 +27,23 @@ type Options struct {
 	To string
 	// Destination describes where the records go, for the status.
 	Destination string
+	// Expressions describes Mapping for the status, without anything secret.
+	Expressions string
 	// Rejects is a topic in the source cluster for the records that fail. Without it, they stop the pipe.
 	Rejects string
 
 	From  admin.Position  // applies to a topic in which the pipe has no offsets
 	Until *admin.Position // nil runs for ever
+	// FromText and UntilText are as they were typed, or empty.
+	FromText, UntilText string
 
 	KeyFormat, ValueFormat recordjson.Format // of the input
 	IsPlain                bool              // write JSON instead of using schemas
 	DropsTombstones        bool
 
-	Source Cluster
-	Target *Cluster // nil for Source
+	Source     Cluster
+	Target     *Cluster // nil for Source
+	TargetName string   // of its context
 }
 
 // Cluster is the way to the brokers and the schema registry of a cluster.
@@ -56,6 +62,8 @@ type Pipe struct {
 	stops    admin.Offsets // of Until; resolved once, so that a retry does not move them
 	isRetry  bool          // an earlier session has failed
 	counts   counts
+	// hasStarted means that this process has checked the definition, and committed where it begins.
+	hasStarted bool
 }
 
 // New returns a pipe, and adds its metrics to the runner.
@@ -88,14 +96,21 @@ func (p *Pipe) work(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := p.commitStarts(ctx, clusters.source, starts); err != nil {
+	if err := p.begin(ctx, clusters.source, starts); err != nil {
 		return err
 	}
-	isAhead := func(stop admin.GroupOffset) bool { return starts.all[stop.Topic][stop.Partition] < stop.Offset }
-	if p.stops != nil && !slices.ContainsFunc(p.stops.ToSortedList("" /* group */), isAhead) {
+	if err := p.copyRange(ctx, clusters, t, starts); err != nil || ctx.Err() != nil {
+		return err
+	}
+	p.markFinished(ctx, clusters.source)
+	return nil
+}
+
+func (p *Pipe) copyRange(ctx context.Context, c clusters, t *transformer, starts starts) error {
+	if p.stops != nil && !isAnyBeyond(p.stops, starts.all) {
 		return nil // a member could not leave its group while it joins
 	}
-	s, err := p.openSession(ctx, clusters, t)
+	s, err := p.openSession(ctx, c, t)
 	if err != nil {
 		return err
 	}

@@ -34,6 +34,9 @@ func (p *Pipe) Preview(ctx context.Context) (*Preview, error) {
 	if err != nil {
 		return nil, err
 	}
+	if _, err := p.checkDefinition(ctx, c.source, starts); err != nil {
+		return nil, err
+	}
 	ends := p.stops
 	if ends == nil {
 		ends = starts.bounds.End

@@ -35,6 +35,7 @@ type session struct {
 	source      *admin.Client
 	delivery    delivery
 	opened      time.Time
+	hasRecords  bool // a poll has returned some
 }
 
 // A batch is what one poll has led to.
@@ -77,6 +78,12 @@ func (s *session) run(ctx context.Context) error {
 		fetches, err := s.poll(ctx, s.delivery.consumer(), limit)
 		if err != nil {
 			return err
+		}
+		if !s.hasRecords && fetches.NumRecords() > 0 {
+			s.hasRecords = true
+			if err := s.confirmDestination(ctx, s.source); err != nil {
+				return err
+			}
 		}
 		b, err := s.process(ctx, fetches)
 		if err != nil {

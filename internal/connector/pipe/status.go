@@ -2,6 +2,8 @@ package pipe
 
 import (
 	"context"
+	"crypto/sha256"
+	"fmt"
 	"maps"
 	"sync"
 	"time"
@@ -84,6 +86,8 @@ func (p *Pipe) tables() (tables []admin.ConnectorTable) {
 }
 
 func (p *Pipe) writeMetrics(w *metric.Writer) {
+	w.BoolGauge("moldau_pipe_has_range", "Whether the pipe ends by itself, at --until.", p.options.Until != nil,
+		p.runner.Labels()...)
 	tables := p.tables()
 	for _, t := range tables {
 		w.Counter("moldau_pipe_records_total", "Records that this copy has written for an input topic.", t.Rows,
@@ -113,7 +117,19 @@ func (in *inspector) inspect(ctx context.Context) {
 	lags, _ := in.measureLags(measuring) // the status shows an unknown lag, and the session has the error
 	in.pipe.counts.setLags(lags)
 	tables := in.pipe.tables()
-	in.pipe.runner.Report(func(s *admin.ConnectorStatus) { s.Tables = tables })
+	in.pipe.runner.Report(func(s *admin.ConnectorStatus) {
+		s.Tables = tables
+		s.Expressions = in.pipe.options.Expressions
+		s.ExpressionsDigest = digestOf(s.Expressions)
+	})
+}
+
+// digestOf gets a text without strings, because a short secret could be found from its hash.
+func digestOf(expressions string) string {
+	if expressions == "" {
+		return ""
+	}
+	return fmt.Sprintf("%.6x", sha256.Sum256([]byte(expressions)))
 }
 
 func (in *inspector) measureLags(ctx context.Context) (_ map[string]int64, err error) {

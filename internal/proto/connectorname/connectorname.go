@@ -19,6 +19,7 @@ const (
 
 const (
 	copiesSuffix   = ".copies"
+	finishedSuffix = ".finished"
 	positionSuffix = ".position"
 )
 
@@ -42,6 +43,9 @@ func ID(system, direction, name string) string {
 // CopiesGroup returns the group in which the processes of a connector choose the active one.
 func CopiesGroup(id string) string { return id + copiesSuffix }
 
+// FinishedGroup returns the group with the offsets at which a pipe has last reached the end of its range.
+func FinishedGroup(id string) string { return id + finishedSuffix }
+
 // PositionTopic returns the topic in which a PostgreSQL source stores its state.
 func PositionTopic(source string) string { return ID(Postgres, Source, source) + positionSuffix }
 
@@ -54,7 +58,7 @@ func ParsePositionTopic(topic string) (source string, ok bool) {
 
 // ParseGroup returns the name of the connector that uses a group, and false for any other group.
 func ParseGroup(group string) (name string, ok bool) {
-	id := strings.TrimSuffix(group, copiesSuffix)
+	id := strings.TrimSuffix(strings.TrimSuffix(group, copiesSuffix), finishedSuffix)
 	prefixes := []string{ID(Postgres, Source, ""), ID(Postgres, Sink, ""), ID(Iceberg, Sink, ""), ID(Pipe, Pipe, "")}
 	for _, prefix := range prefixes {
 		if name, ok := strings.CutPrefix(id, prefix); ok {

@@ -36,6 +36,25 @@ tests:
         eval_time: 15m
         exp_samples:
           - {labels: '{group="down"}', value: 1}
+  - name: a pipe has finished its range, one has exited, and one has stopped after an earlier range
+    interval: 1m
+    input_series:
+      - {series: 'moldau_pipe_active{connector="finished"}', values: 1x2}
+      - {series: 'moldau_pipe_has_range{connector="finished"}', values: 1x2}
+      - {series: 'moldau_pipe_active{connector="exited"}', values: 1x2}
+      - {series: 'moldau_pipe_has_range{connector="exited"}', values: 0x2}
+      - {series: 'moldau_partition_records_end_offset{job="moldau", topic="t", partition="0"}', values: 900x30}
+      - {series: 'kafka_topic_partition_oldest_offset{job="moldau", topic="t", partition="0"}', values: 0x30}
+      - {series: 'kafka_consumergroup_current_offset{job="moldau", consumergroup="moldau-pipe-a", topic="t", partition="0"}', values: 200x30}
+      - {series: 'kafka_consumergroup_current_offset{job="moldau", consumergroup="moldau-pipe-a.finished", topic="t", partition="0"}', values: 200x30}
+      - {series: 'kafka_consumergroup_current_offset{job="moldau", consumergroup="moldau-pipe-b", topic="t", partition="0"}', values: 300x30}
+      - {series: 'kafka_consumergroup_current_offset{job="moldau", consumergroup="moldau-pipe-b.finished", topic="t", partition="0"}', values: 200x30}
+    promql_expr_test:
+      - expr: count by (connector, consumergroup) (ALERTS{alertname=~"MoldauPipeStopped|MoldauConsumer.*", alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{connector="exited"}', value: 1}
+          - {labels: '{consumergroup="moldau-pipe-b"}', value: 1}
   - name: an Iceberg sink has exited, one falls behind, and one keeps up
     interval: 1m
     input_series:

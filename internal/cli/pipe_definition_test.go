@@ -1,0 +1,41 @@
+package cli
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestPipeNameKeepsItsDefinition(t *testing.T) {
+	s := pipeShell(t, "in", "more", "out", "other")
+	s.mustRun("0\n1\n2\n3\n4\n5\n6\n7\n", "produce", "in")
+	s.mustRun("old\n", "produce", "more")
+	expect := func(code int, want, flags string) {
+		t.Helper()
+		s.expectPipe(code, want, strings.Fields("p --topics in --to out "+flags)...)
+	}
+	expect(exitOK, "written=2", "--from 1 --until 3")
+	expect(exitOK, "written=0", "--from 1 --until 3")
+	expect(exitFailed, "has started with --from 1", "--from 5 --until 6")
+	expect(exitFailed, "is already past --until 2", "--from 1 --until 2")
+	expect(exitFailed, "belongs to a pipe that writes to out", "--to other")
+	expect(exitFailed, "belongs to a pipe that writes to out", "--to other --dry-run")
+	expect(exitOK, "written=1", `--until 4 --map .value+="secret"`)
+	s.expectOutput("pipe status p", exitOK, `(?s)finished.*--map '.value \+= "…"'.*Digest:? +[0-9a-f]{12}\n`)
+	s.expectOutput("group describe moldau-pipe-p.finished", exitOK, `in +0 +4 `)
+
+	// Without its definition, it is like a pipe of an earlier release.
+	s.mustRun("", "pipe", "forget", "p")
+	expect(exitFailed, "has offsets outside this range", "--from 6 --until 7")
+	expect(exitOK, "written=1", "--from 1 --until 5 --to other")
+	s.mustRun("", "group", "delete", "moldau-pipe-p", "--yes")
+	expect(exitOK, "written=1", "--from 6 --until 7")
+	s.awaitOutput("consume out --until end -f %v", "123secret6")
+
+	s.mustRun("", "topic", "delete", "in", "--yes")
+	s.mustRun("", "topic", "create", "in", "-p", "1")
+	s.mustRun("new\n", "produce", "in")
+	expect(exitFailed, "the topic in was deleted and created again", "--from 6")
+	s.mustRun("", "group", "seek", "moldau-pipe-p", "--to", "start", "--topic", "in")
+	expect(exitOK, "written=1", "--from 6")
+	expect(exitOK, "written=1", "--topics more")
+}
