@@ -51,7 +51,9 @@ otherwise with its own.
 A record fails if it lacks a field that del or |= names, unless that path has a question
 mark. A record that fails stops the pipe, or goes unchanged to --rejects. A tombstone passes
 a filter on the value, and stays a tombstone. --from and --until are positions as for
-'moldau consume --group'.`,
+'moldau consume --group'.
+
+A pipe that filters or routes between compacted topics needs --mode.`,
 		Example: `  moldau pipe mask --topics orders --to orders-masked --map 'del(.value.email)' --dry-run
   moldau pipe route --topics access --to '"access-\(.value.status)"' --rejects access-bad
   moldau pipe replay --topics orders --to-context staging --from @-2h --until @-1h
@@ -66,6 +68,10 @@ a filter on the value, and stays a tombstone. --from and --until are positions a
 	set.StringVar(&f.options.TargetName, "to-context", "", "write to the cluster of this context")
 	set.StringArrayVar(&f.filters, "filter", nil, "pass only the records for which this expression is true; repeatable")
 	set.StringArrayVar(&f.edits, "map", nil, "jq expression that returns the changed record; several apply in order")
+	set.StringVar((*string)(&f.options.Mode), "mode", "",
+		"table deletes a row in each destination that does not get it, and events does not")
+	set.StringSliceVar(&f.options.Destinations, "destinations", nil,
+		"all topics that an expression chooses, for --mode table")
 	set.StringArrayVar(&f.secretFiles, "secret-file", nil, "NAME=FILE with the key for hmac($NAME); repeatable")
 	set.StringArrayVar(&f.secretVariables, "secret-env", nil, "NAME=VARIABLE with the key for hmac($NAME); repeatable")
 	set.StringVar(&f.options.Rejects, "rejects", "", "topic in the source cluster for the records that fail")
@@ -174,6 +180,30 @@ func (f *flags) compile(c *command.CLI) (err error) {
 		return command.AsUsageError(err)
 	}
 	f.options.Expressions = describeExpressions(filter, route, edit)
+	if f.options.Mode == pipe.Table {
+		if f.options.Keys, err = recordjson.NewKeyMapping(edit, secrets); err != nil {
+			return command.AsUsageError(err)
+		}
+	}
+	return f.checkMode(route != "")
+}
+
+func (f *flags) checkMode(hasRoute bool) error {
+	o := &f.options
+	isTable := o.Mode == pipe.Table
+	switch {
+	case o.Mode != "" && o.Mode != pipe.Events && !isTable:
+		return command.Usagef("--mode must be table or events")
+	case !isTable && o.Destinations != nil:
+		return command.Usagef("--destinations needs --mode table")
+	case isTable && o.DropsTombstones:
+		return command.Usagef("--drop-tombstones would keep deleted rows in a table")
+	case isTable && o.Destinations == nil && (hasRoute || (o.To == "" && o.Mapping.MayRoute())):
+		return command.Usagef("--mode table needs the topics that the expression chooses, in --destinations")
+	case o.Destinations != nil && o.To != "":
+		o.Destinations = append(o.Destinations, o.To)
+	}
+	o.Destinations = slices.Compact(slices.Sorted(slices.Values(o.Destinations)))
 	return nil
 }
 

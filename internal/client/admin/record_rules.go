@@ -49,6 +49,9 @@ func (cl *Client) RecordRules(ctx context.Context, topic kadm.TopicDetail) Recor
 	return rules
 }
 
+// IsCompacted reports whether the topic is known to be compacted.
+func (rules *RecordRules) IsCompacted() bool { return rules.needsKey }
+
 // Check returns why the broker would reject the key or the timestamp of r, or nil.
 func (rules *RecordRules) Check(r *kgo.Record, now time.Time) error {
 	if rules.needsKey && r.Key == nil {

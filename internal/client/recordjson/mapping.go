@@ -35,8 +35,9 @@ type Mapping struct {
 	jsonUse    jsonUse
 	errorTexts []string // the constants that edit raises
 
-	misplacesTombstones bool
-	requiresObject      bool // the edit changes fields of the value, and never looks at what else it may be
+	mayDrop, mayChooseTopic bool // the edit
+	misplacesTombstones     bool
+	requiresObject          bool // the edit changes fields of the value, and never looks at what else it may be
 }
 
 // Mapped is a result of a Mapping.
@@ -55,6 +56,9 @@ var ErrTombstone = errors.New("the record is a tombstone")
 
 // MayRoute reports whether a result can have another topic than its input.
 func (m *Mapping) MayRoute() bool { return m.writes.has("topic") }
+
+// MaySelect reports whether two records with one key can reach different topics, or only one of them any.
+func (m *Mapping) MaySelect() bool { return m.tests != nil || m.mayDrop || m.mayChooseTopic }
 
 // Apply appends the results for r, which may be skimmed. It fails if it needs a key or value that has a schema
 // and is not decoded.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/itchyny/gojq"
 )
@@ -79,6 +80,8 @@ func (m *Mapping) compileEdit(query *gojq.Query, secrets Secrets) error {
 		}
 	}
 	m.masks = compileMasks(query)
+	m.mayDrop = mayDrop(query)
+	m.mayChooseTopic = m.writes.members["topic"] != nil || (m.writes.isWhole && strings.Contains(query.String(), "topic"))
 	m.jsonUse = jsonUseOf(query)
 	m.errorTexts = errorTextsOf(query)
 	m.misplacesTombstones = misplacesTombstones(query)

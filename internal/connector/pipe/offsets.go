@@ -124,6 +124,7 @@ func (p *Pipe) begin(ctx context.Context, cl *admin.Client, s starts) error {
 			return err
 		}
 	}
+	p.checkGrowth(s.committed, s.bounds.End)
 	if err := p.commitStarts(ctx, cl, s); err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ package pipe
 import (
 	"context"
 	"crypto/rand"
+	"hash/maphash"
 	"slices"
 
 	"github.com/moldau/moldau/internal/client/admin"
@@ -29,6 +30,13 @@ type Options struct {
 	Destination string
 	// Expressions describes Mapping for the status, without anything secret.
 	Expressions string
+
+	Mode Mode // may be empty
+	// Keys has the changes of Mapping to the key, and Destinations lists the topics that it chooses, if it
+	// does. Both are for the mode Table.
+	Keys         *recordjson.Mapping
+	Destinations []string
+
 	// Rejects is a topic in the source cluster for the records that fail. Without it, they stop the pipe.
 	Rejects string
 
@@ -64,11 +72,16 @@ type Pipe struct {
 	counts   counts
 	// hasStarted means that this process has checked the definition, and committed where it begins.
 	hasStarted bool
+
+	recentKeys  recentKeys
+	isOvertaken map[string]bool // the topics in which recentKeys has found a key
 }
 
 // New returns a pipe, and adds its metrics to the runner.
 func New(runner *connector.Runner, options Options) *Pipe {
 	p := &Pipe{runner: runner, options: options, instance: rand.Text()[:12]}
+	p.recentKeys.seed = maphash.MakeSeed()
+	p.isOvertaken = map[string]bool{}
 	p.counts.mu.byTopic = map[string]count{}
 	runner.Metrics = p.writeMetrics
 	return p

@@ -188,6 +188,10 @@ func (s *session) processRecord(ctx context.Context, b *batch, r *kgo.Record, no
 	if r.Attrs.IsControl() {
 		return nil
 	}
+	if s.recentKeys.isOvertaken(r) && !s.isOvertaken[r.Topic] {
+		s.isOvertaken[r.Topic] = true
+		s.warnOfOrder(r.Topic)
+	}
 	b.outputs, err = s.transformer.transform(ctx, b.outputs, r, now)
 	if _, isRecords := errors.AsType[recordError](err); !isRecords || s.options.Rejects == "" {
 		return err

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -60,6 +61,20 @@ func (p *Pipe) Totals() (written, rejected int) {
 		rejected += n.rejected
 	}
 	return written, rejected
+}
+
+// warn logs a text once, and keeps it in the status.
+func (p *Pipe) warn(text string) {
+	isNew := false
+	p.runner.Report(func(s *admin.ConnectorStatus) {
+		isNew = !slices.Contains(s.Warnings, text)
+		if isNew {
+			s.Warnings = append(slices.Clip(s.Warnings), text)
+		}
+	})
+	if isNew {
+		p.runner.Log.Warn(text)
+	}
 }
 
 // tables returns the status of each input.
@@ -150,6 +165,7 @@ func (in *inspector) measureLags(ctx context.Context) (_ map[string]int64, err e
 	if err != nil {
 		return nil, err
 	}
+	in.pipe.checkGrowth(committed, bounds.End)
 	lags := map[string]int64{}
 	for topic, ends := range bounds.End {
 		for partition, end := range ends {

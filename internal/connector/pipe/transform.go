@@ -20,12 +20,13 @@ import (
 
 // transformer turns input records into the records to write.
 type transformer struct {
-	options  *Options
-	decoder  recordjson.Decoder
-	outputs  *destinations
-	rejects  *destinations // in the source cluster
-	isLocal  bool          // the outputs are in the source cluster too
-	mappings []recordjson.Mapped
+	options   *Options
+	decoder   recordjson.Decoder
+	outputs   *destinations
+	rejects   *destinations // in the source cluster
+	isLocal   bool          // the outputs are in the source cluster too
+	needsMode bool          // before it writes to a compacted topic
+	mappings  []recordjson.Mapped
 }
 
 // recordError means that one record cannot be processed, whereas others can.
@@ -55,28 +56,37 @@ func (p *Pipe) newTransformer(ctx context.Context, c clusters) (*transformer, er
 	if !t.isLocal {
 		t.outputs.schemas = o.Target.Schemas(ctx)
 	}
-	known := []string{o.To}
+	var err error
+	if t.needsMode, err = p.mayLeaveOldRows(ctx, c.source); err != nil {
+		return nil, err
+	}
+	known := append([]string{o.To}, o.Destinations...)
 	if o.To == "" && !o.Mapping.MayRoute() {
 		known = o.Topics
 	}
 	for _, topic := range known {
-		if err := requireTopic(ctx, t.outputs, topic); err != nil {
+		if err := t.requireTopic(ctx, t.outputs, topic); err != nil {
 			return nil, err
 		}
 	}
-	return t, requireTopic(ctx, t.rejects, o.Rejects)
+	return t, t.requireTopic(ctx, t.rejects, o.Rejects)
 }
 
 // requireTopic accepts the empty name.
-func requireTopic(ctx context.Context, ds *destinations, topic string) error {
+func (t *transformer) requireTopic(ctx context.Context, ds *destinations, topic string) error {
 	if topic == "" {
 		return nil
 	}
 	d, err := ds.get(ctx, topic, time.Now())
-	if err == nil && d.absence != nil {
+	switch {
+	case err != nil:
+		return err
+	case d.absence != nil:
 		return connector.Stopf(hintOf(d.absence), "%v", d.absence)
+	case ds == t.outputs:
+		return t.checkMode(topic, d)
 	}
-	return err
+	return nil
 }
 
 func hintOf(err error) string {
@@ -94,28 +104,54 @@ func (t *transformer) transform(
 		return out, nil
 	}
 	in := t.decoder.Skim(ctx, source)
-	mappings, err := t.options.Mapping.Apply(ctx, t.mappings[:0], &in)
+	all, err := t.appendResults(ctx, out, &in, now)
 	if err != nil {
-		return out, classify(ctx, err)
+		return out, err
 	}
-	t.mappings = mappings
-	before := len(out)
-	for i := range mappings {
-		topic := mappings[i].Topic
-		if topic == source.Topic {
-			topic = cmp.Or(t.options.To, topic)
+	return all, nil
+}
+
+func (t *transformer) appendResults(
+	ctx context.Context, out []kgo.Record, in *recordjson.Record, now time.Time,
+) (_ []kgo.Record, err error) {
+	isTable := t.options.Mode == Table
+	t.mappings = t.mappings[:0]
+	if !isTable || in.Source.Value != nil {
+		if t.mappings, err = t.options.Mapping.Apply(ctx, t.mappings, in); err != nil {
+			return nil, classify(ctx, err)
 		}
-		if err := t.checkLoop(topic); err != nil {
-			return out[:before], err
+	}
+	for i := range t.mappings {
+		m := &t.mappings[i]
+		if m.Topic == in.Source.Topic {
+			m.Topic = cmp.Or(t.options.To, m.Topic)
 		}
-		d, err := t.outputs.get(ctx, topic, now)
-		if err != nil {
-			return out[:before], err
+		if out, err = t.appendResult(ctx, out, in, m, now); err != nil {
+			return nil, err
 		}
-		out = append(out, kgo.Record{})
-		if err := t.encode(ctx, d, &in, &mappings[i], &out[len(out)-1], now); err != nil {
-			return out[:before], classify(ctx, err)
-		}
+	}
+	if isTable {
+		return t.appendDeletions(ctx, out, in, t.mappings, now)
+	}
+	return out, nil
+}
+
+func (t *transformer) appendResult(
+	ctx context.Context, out []kgo.Record, in *recordjson.Record, m *recordjson.Mapped, now time.Time,
+) ([]kgo.Record, error) {
+	if err := t.checkLoop(m.Topic); err != nil {
+		return nil, err
+	}
+	d, err := t.outputs.get(ctx, m.Topic, now)
+	if err != nil {
+		return nil, err
+	}
+	if err := t.checkMode(m.Topic, d); err != nil {
+		return nil, err
+	}
+	out = append(out, kgo.Record{})
+	if err := t.encode(ctx, d, in, m, &out[len(out)-1], now); err != nil {
+		return nil, classify(ctx, err)
 	}
 	return out, nil
 }
@@ -178,7 +214,8 @@ func (p *Pipe) stopAt(r *kgo.Record, cause error) error {
 		"moldau group seek %s --to %d --topic %s:%d", humanize.ShellWord(p.group()), r.Offset+1,
 		humanize.ShellWord(r.Topic), r.Partition)
 	if errors.Is(cause, recordjson.ErrTombstone) {
-		hint = "select records with --filter, test for .value == null in the mapping, or add --drop-tombstones"
+		hint = "--mode table sends it to every destination; otherwise select records with --filter, " +
+			"test for .value == null in the mapping, or add --drop-tombstones"
 	}
 	return connector.Stopf(cmp.Or(hintOf(cause), hint), "%v", atRecord(r, cause))
 }

@@ -1,0 +1,101 @@
+package pipe
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/recordjson"
+	"github.com/moldau/moldau/internal/connector"
+)
+
+// Mode says what the records of a pipe are.
+type Mode string
+
+// The modes. A pipe without one works as with Events, unless that would leave old rows in a table.
+const (
+	Events Mode = "events"
+	// Table makes a row leave each destination that does not get it. A pipe has no state that would tell
+	// where the row has been.
+	Table Mode = "table"
+)
+
+// mayLeaveOldRows reports whether the user has to choose a mode before the pipe writes to a compacted topic.
+func (p *Pipe) mayLeaveOldRows(ctx context.Context, cl *admin.Client) (bool, error) {
+	if p.options.Mode != "" || !p.options.Mapping.MaySelect() {
+		return false, nil
+	}
+	topics, err := cl.TopicMetadata(kadm.WithAuthorizedOps(ctx), p.options.Topics...)
+	for _, topic := range topics {
+		rules := cl.RecordRules(ctx, topic)
+		if isUnknown := rules.BatchBytesMax == 0; topic.Err == nil && (isUnknown || rules.IsCompacted()) {
+			return true, nil
+		}
+	}
+	return false, err
+}
+
+func (t *transformer) checkMode(topic string, d *destination) error {
+	if !t.needsMode || !d.rules.IsCompacted() {
+		return nil
+	}
+	const hint = "--mode table deletes such a row; it sends a tombstone for every other key to each destination, " +
+		"which shows those keys there and deletes the rows of other pipes. --mode events leaves the row."
+	return connector.Stopf(hint, "choose a --mode: a row that stops passing the filter, or is routed elsewhere, "+
+		"would stay in the compacted topic %s", topic)
+}
+
+// tableDestinations returns the topics that may have a row of the source.
+func (t *transformer) tableDestinations(source string) []string {
+	if len(t.options.Destinations) > 0 {
+		return t.options.Destinations
+	}
+	return []string{cmp.Or(t.options.To, source)}
+}
+
+var (
+	errUnlistedDestination = errors.New("its destination is not in --destinations, so it could not be deleted there")
+	errOtherKey            = errors.New("its new key does not follow from its old key alone, as that of a table must")
+)
+
+// appendDeletions appends a tombstone for each destination to which none of the results goes.
+func (t *transformer) appendDeletions(
+	ctx context.Context, out []kgo.Record, in *recordjson.Record, results []recordjson.Mapped, now time.Time,
+) ([]kgo.Record, error) {
+	keys, err := t.options.Keys.Apply(ctx, nil, in)
+	if err != nil {
+		return out, classify(ctx, err)
+	}
+	topics := t.tableDestinations(in.Source.Topic)
+	for _, result := range results {
+		if !slices.Contains(topics, result.Topic) {
+			return out, recordError{errUnlistedDestination}
+		}
+		if !slices.ContainsFunc(keys, func(key recordjson.Mapped) bool { return bytes.Equal(key.Key, result.Key) }) {
+			return out, recordError{errOtherKey}
+		}
+	}
+	for _, key := range keys {
+		for _, topic := range topics {
+			hasRow := func(result recordjson.Mapped) bool {
+				return result.Topic == topic && bytes.Equal(result.Key, key.Key)
+			}
+			if slices.ContainsFunc(results, hasRow) {
+				continue
+			}
+			key.Topic = topic
+			tombstone, deletion := recordjson.Deletion(in, key)
+			if out, err = t.appendResult(ctx, out, tombstone, deletion, now); err != nil {
+				return out, err
+			}
+		}
+	}
+	return out, nil
+}
