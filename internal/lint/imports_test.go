@@ -325,7 +325,7 @@ var importRules = []importRule{
 	},
 	{
 		layer:          "streams/serde",
-		mayImport:      ".$ streams/internal/jsonutf8 internal/kit/jsonvalue",
+		mayImport:      ".$ streams/internal/jsonutf8 internal/kit/jsonvalue internal/kit/timetext",
 		testsMayImport: upToProto + " streams",
 		reason:         "applications use serdes without the rest of the library",
 	},

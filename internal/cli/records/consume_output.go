@@ -17,6 +17,7 @@ import (
 	"github.com/moldau/moldau/internal/cli/command"
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/client/recordjson"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // defaultTemplate is the default of --format.
@@ -118,6 +119,7 @@ type recordPrinter struct {
 	decoder    recordjson.Decoder
 	identifier *recordjson.Identifier
 	filter     *recordjson.Filter
+	undecided  undecidedRecords
 	template   recordFormat
 	isJSON     bool
 	// isRequested means that the user has asked for decoding, and isImplied that the output has the
@@ -133,6 +135,7 @@ func recordWriter(ctx context.Context, c *command.CLI, o outputOptions) (recordW
 	p := &recordPrinter{
 		isJSON:                c.Output == "json",
 		isImplied:             c.Output != "json" && !o.hasTemplate,
+		undecided:             undecidedRecords{out: c.Stderr},
 		warnings:              c.Stderr,
 		addFlagsToSuggestions: c.AddFlagsToSuggestions,
 	}
@@ -226,10 +229,29 @@ func (p *recordPrinter) decodeAndFilter(ctx context.Context, r *kgo.Record) (rec
 	p.warn(r, "key", record.Key.Err)
 	p.warn(r, "value", record.Value.Err)
 	passes, err := p.filter.Match(ctx, record)
+	if errors.Is(err, recordjson.ErrUndecided) {
+		p.undecided.add(r, err)
+		err = nil
+	}
 	if err == nil && !passes {
 		err = errFilteredOut
 	}
 	return record, err
+}
+
+// undecidedRecords reports the first record that a filter could not test, and then each tenfold count.
+type undecidedRecords struct {
+	out             io.Writer
+	count, reported int64
+}
+
+func (u *undecidedRecords) add(r *kgo.Record, cause error) {
+	u.count++
+	if u.count >= 10*u.reported {
+		u.reported = u.count
+		fmt.Fprintf(u.out, "moldau: left out offset %d of partition %d of %s (%s so far): %v\n",
+			r.Offset, r.Partition, r.Topic, humanize.Plural(u.count, "such record"), cause)
+	}
 }
 
 func (p *recordPrinter) warn(r *kgo.Record, part string, err error) {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moldau/moldau/internal/kit/timetext"
 	"github.com/moldau/moldau/internal/kit/units"
 )
 
@@ -61,12 +62,6 @@ func ParsePosition(s string, now time.Time) (Position, error) {
 	return Position{PositionOffset, n}, nil
 }
 
-// timeLayouts lists the accepted time formats: RFC 3339 and its prefixes.
-var timeLayouts = []string{
-	time.RFC3339Nano, "2006-01-02T15:04:05", "2006-01-02T15:04", "2006-01-02",
-	"2006-01-02 15:04:05", "2006-01-02 15:04",
-}
-
 // parseTime parses a date, a date and time, Unix seconds (up to 11 digits), Unix milliseconds, or a
 // duration relative to now.
 func parseTime(s string, now time.Time) (time.Time, error) {
@@ -80,13 +75,13 @@ func parseTime(s string, now time.Time) (time.Time, error) {
 	if d, err := units.ParseDuration(s); err == nil {
 		return now.Add(d), nil
 	}
-	for _, layout := range timeLayouts {
-		if t, err := time.ParseInLocation(layout, s, now.Location()); err == nil {
-			return t, nil
-		}
+	parser := timetext.Parser{Zone: now.Location()}
+	t, err := parser.Instant(s)
+	if err != nil {
+		return t, fmt.Errorf("invalid time: %w; expected 2026-01-01, 2026-01-01T15:04:05Z, Unix milliseconds, "+
+			"or a relative time such as -1h", err)
 	}
-	return time.Time{}, fmt.Errorf("invalid time %q; expected 2026-01-01, 2026-01-01T15:04:05Z, Unix milliseconds, "+
-		"or a relative time such as -1h", s)
+	return t, nil
 }
 
 // ResolvePosition converts a position to an offset in each partition. Relative positions and times

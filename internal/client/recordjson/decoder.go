@@ -3,6 +3,7 @@ package recordjson
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"encoding/json/jsontext"
 	"errors"
 	"fmt"
@@ -186,9 +187,10 @@ func skim(b []byte) Field {
 	if b == nil {
 		return Field{}
 	}
-	if IsText(b) {
-		trimmed := bytes.TrimSpace(b)
-		isContainer := len(trimmed) > 0 && (trimmed[0] == '{' || trimmed[0] == '[')
+	trimmed := bytes.TrimSpace(b)
+	isContainer := len(trimmed) > 0 && (trimmed[0] == '{' || trimmed[0] == '[')
+	// JSON needs no escape for the control characters from U+007F on.
+	if IsText(b) || (isContainer && utf8.Valid(b) && json.Valid(b)) {
 		return Field{Bytes: b, Format: Text, mayBeJSON: isContainer}
 	}
 	// Hashes and floating-point numbers have the sizes of integers, but use their first byte.

@@ -9,7 +9,8 @@ import (
 // Expression computes a value from a record. It is safe for concurrent use.
 type Expression struct {
 	code   *gojq.Code
-	direct direct // may be nil
+	strict *gojq.Code // see compileStrictly
+	direct direct     // may be nil
 	wanted []wantedMember
 }
 
@@ -75,24 +76,33 @@ func textOf(result any) ([]byte, error) {
 // find returns the first result that is wanted, or nil. An error of jq ends the results.
 func (e *Expression) find(ctx context.Context, in input, isWanted func(any) bool) (any, error) {
 	if e.direct != nil {
-		if result := e.direct(in.members); isWanted(result) {
+		if result := e.direct(in.members, new(error)); isWanted(result) {
 			return result, nil
 		}
 		return nil, nil
 	}
+	result, _, err := firstResult(ctx, e.code, in, isWanted)
+	return result, err
+}
+
+// firstResult is find for compiled code. It also returns the doubt at which strict code has halted.
+func firstResult(ctx context.Context, code *gojq.Code, in input, isWanted func(any) bool) (_ any, doubt, err error) {
 	limit := newTimeLimit(ctx, in.bytes)
 	defer limit.stop()
-	results := e.code.RunWithContext(limit, in.members)
+	results := code.RunWithContext(limit, in.members)
 	for {
 		result, ok := results.Next()
 		if limit.Err() != nil {
-			return nil, context.Cause(limit.Context)
+			return nil, nil, context.Cause(limit.Context)
+		}
+		if halted, isHalted := result.(*gojq.HaltError); isHalted {
+			doubt, _ = halted.Value().(error)
 		}
 		if _, failed := result.(error); failed || !ok {
-			return nil, nil
+			return nil, doubt, nil
 		}
 		if isWanted(result) {
-			return result, nil
+			return result, nil, nil
 		}
 	}
 }

@@ -57,7 +57,8 @@ func compileExpression(text string) (*Expression, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Expression{code: code, direct: shortcut, wanted: wantedMembers(needs.toSelection())}, nil
+	strict, err := compileStrictly(query)
+	return &Expression{code: code, strict: strict, direct: shortcut, wanted: wantedMembers(needs.toSelection())}, err
 }
 
 func parseExpression(text string) (*gojq.Query, error) {
@@ -117,8 +118,14 @@ func restrict(queries ...*gojq.Query) error {
 		}
 		var err error
 		if q.Term != nil {
+			readsNumber := callsAny(q, "tonumber")
 			err = restrictTerm(q.Term)
 			tolerateErrors(q)
+			if readsNumber { // if it has failed, so does _operand, which is a doubt
+				either := &gojq.Query{Left: &gojq.Query{Term: q.Term}, Op: gojq.OpAlt, Right: call("_operand")}
+				q.Term = &gojq.Term{Type: gojq.TermTypeQuery, Query: either}
+				tolerateErrors(q)
+			}
 		} else {
 			err = restrictOperator(q)
 		}
@@ -330,5 +337,5 @@ func operand(v any, _ []any) any {
 			return number
 		}
 	}
-	return errors.New("the operand is not a number")
+	return errors.New("a value is not a number")
 }

@@ -6,8 +6,8 @@ import (
 
 // direct computes the one result of an expression without gojq, whose start for a record costs as much as
 // parsing it. It exists for the expressions that people mostly write: paths of names, literals, and their
-// comparisons, joined by "and" and "or".
-type direct func(input any) any
+// comparisons, joined by "and" and "or". It sets doubt if there is one.
+type direct func(input any, doubt *error) any
 
 // compileDirect returns nil for any other expression.
 func compileDirect(q *gojq.Query) direct {
@@ -23,12 +23,19 @@ func compileDirect(q *gojq.Query) direct {
 	}
 	switch q.Op {
 	case gojq.OpAnd:
-		return func(input any) any { return isTrue(left(input)) && isTrue(right(input)) }
+		return func(input any, doubt *error) any { return isTrue(left(input, doubt)) && isTrue(right(input, doubt)) }
 	case gojq.OpOr:
-		return func(input any) any { return isTrue(left(input)) || isTrue(right(input)) }
+		return func(input any, doubt *error) any { return isTrue(left(input, doubt)) || isTrue(right(input, doubt)) }
 	case gojq.OpEq, gojq.OpNe, gojq.OpLt, gojq.OpLe, gojq.OpGt, gojq.OpGe:
 		var operator any = q.Op.String()
-		return func(input any) any { return compare(nil, []any{left(input), operator, right(input)}) }
+		return func(input any, doubt *error) any {
+			args := []any{left(input, doubt), operator, right(input, doubt)}
+			result := compare(nil, args)
+			if result == false && *doubt == nil {
+				*doubt = doubtOfComparison(args)
+			}
+			return result
+		}
 	default:
 		return nil
 	}
@@ -49,7 +56,7 @@ func compileDirectTerm(t *gojq.Term) direct {
 		value, _ := results.Next()
 		_, isError := value.(error)
 		if _, hasMore := results.Next(); !isError && !hasMore {
-			return func(any) any { return value }
+			return func(any, *error) any { return value }
 		}
 	}
 	return nil
@@ -79,7 +86,7 @@ func compilePath(t *gojq.Term) direct {
 	if names == nil {
 		return nil
 	}
-	return func(value any) any {
+	return func(value any, _ *error) any {
 		for _, name := range names {
 			object, _ := value.(map[string]any)
 			value = object[name]

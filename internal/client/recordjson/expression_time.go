@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/itchyny/gojq"
+
+	"github.com/moldau/moldau/internal/kit/timetext"
 )
 
 const errNotATime = plainError(`fromdate needs a time such as "2026-01-01T15:04:05Z" or "2026-01-01"`)
@@ -13,14 +15,12 @@ const errNotATime = plainError(`fromdate needs a time such as "2026-01-01T15:04:
 // since 1970, to the microsecond. A time without a zone is taken as UTC.
 func fromDate(v any, _ []any) any {
 	text, _ := v.(string)
-	const local = "2006-01-02T15:04:05" // Parse accepts a fraction after the seconds
-	for _, layout := range []string{time.RFC3339, local + "Z0700", local, time.DateOnly} {
-		t, err := time.Parse(layout, text)
-		if err == nil {
-			return float64(t.UnixMicro()) / 1e6
-		}
+	parser := timetext.Parser{Zone: time.UTC}
+	t, err := parser.Instant(text)
+	if err != nil {
+		return errNotATime
 	}
-	return errNotATime
+	return float64(t.UnixMicro()) / 1e6
 }
 
 // checkConstantDate rejects "yesterday" | fromdate. The error of a call becomes null when an

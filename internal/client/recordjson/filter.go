@@ -35,6 +35,7 @@ func (f *Filter) IsEmpty() bool { return f.expression == nil && f.search == nil 
 // Match reports whether r, which may be skimmed, passes the filter. An expression that does not apply to
 // r, such as a field of a value that is text, is false. An error means that the answer is unknown: r could
 // not be decoded for lack of the registry, the expression takes too long, or ctx has ended.
+// After one that wraps ErrUndecided, the caller may go on without the record, if it says so.
 func (f *Filter) Match(ctx context.Context, r Record) (bool, error) {
 	if f.IsEmpty() {
 		return true, nil
@@ -52,6 +53,5 @@ func (f *Filter) Match(ctx context.Context, r Record) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	result, err := f.expression.find(ctx, in, isTrue)
-	return result != nil, err
+	return f.expression.test(ctx, &r, in)
 }

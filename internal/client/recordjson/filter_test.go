@@ -2,6 +2,7 @@ package recordjson
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"reflect"
 	"strings"
@@ -53,7 +54,7 @@ func TestExpressions(t *testing.T) {
 		`99999999` + strings.Repeat(" | . * .", 60):                false,
 	} {
 		got, err := must(NewFilter(text, "")).Match(t.Context(), order(t))
-		if got != want || err != nil {
+		if got != want || (err != nil && !errors.Is(err, ErrUndecided)) {
 			t.Errorf("%s: got %v, %v", text, got, err)
 		}
 	}

@@ -116,7 +116,7 @@ func (m *Mapping) admit(ctx context.Context, r *Record) (in input, passes bool, 
 		tests = m.tests
 	}
 	for _, test := range tests {
-		if result, err := test.find(ctx, in, isTrue); result == nil {
+		if passes, err := test.test(ctx, r, in); !passes {
 			return in, false, err
 		}
 	}

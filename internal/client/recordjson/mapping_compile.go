@@ -93,11 +93,13 @@ func (m *Mapping) compileEdit(query *gojq.Query, secrets Secrets) error {
 	visitSteps(query, refuseAccidentalNull)
 	guard := guardMasks(query)
 	m.jsonUse.namesFields = guard.namesFields
-	visitQueries(reflect.ValueOf(query), alignWithFilters)
 	visitQueries(reflect.ValueOf(query), tolerateNull)
+	visitQueries(reflect.ValueOf(query), alignWithFilters)
+	visitQueries(reflect.ValueOf(query), readNumericText)
 	readsEnvironment := false
 	code, err := compileWithFunctions(query, append(guard.functions(),
 		gojq.WithFunction("_present", 3, 3, requirePresent),
+		gojq.WithFunction("_number", 0, 0, numberOfText),
 		gojq.WithFunction("_hmac", 1, 1, secrets.hash),
 		gojq.WithFunction("sha256", 0, 0, hashText),
 		gojq.WithEnvironLoader(func() []string { // gojq calls it for each use that it compiles

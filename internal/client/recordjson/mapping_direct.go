@@ -24,7 +24,7 @@ func compileMasks(q *gojq.Query) []mask {
 	case q.Op == gojq.OpAssign:
 		path, literal := namesOf(q.Left.Term), compileDirect(q.Right)
 		if path != nil && literal != nil && isConstant(q.Right) {
-			return []mask{{path: path, value: literal(nil)}}
+			return []mask{{path: path, value: literal(nil, new(error))}}
 		}
 	case q.Term != nil && q.Term.Func != nil && len(q.Term.SuffixList) == 0:
 		if f := q.Term.Func; f.Name == "del" && len(f.Args) == 1 {

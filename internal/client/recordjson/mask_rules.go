@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/itchyny/gojq"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -66,9 +67,14 @@ func (e missingFieldError) Error() string {
 
 // halt returns an error that neither try nor a question mark catches. Only halt_error can make one.
 func halt(cause error) any {
-	halted, _ := call("halt_error").Run(cause).Next()
+	halted, _ := haltCode().Run(cause).Next()
 	return halted
 }
+
+var haltCode = sync.OnceValue(func() *gojq.Code {
+	code, _ := gojq.Compile(call("halt_error")) // it is built in
+	return code
+})
 
 // jsonUse says how a mapping looks for fields. Where it tests the type of its input first, or searches at any
 // depth, jq would take data that cannot be parsed for one string, and leave it as it is.
@@ -108,8 +114,11 @@ func (m *Mapping) checkParsed(r *Record, in input) error {
 	return nil
 }
 
+// beforeObject has the characters that may precede the first object of a JSON text.
+const beforeObject = "\ufeff[ \t\r\n"
+
 func startsLikeJSON(b []byte) bool {
-	return bytes.HasPrefix(bytes.TrimLeft(b, "\ufeff[ \t\r\n"), []byte("{"))
+	return bytes.HasPrefix(bytes.TrimLeft(b, beforeObject), []byte("{"))
 }
 
 // The headers of `moldau pg source` describe the change, and not the row.

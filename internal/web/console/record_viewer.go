@@ -3,6 +3,7 @@ package console
 import (
 	"context"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"strings"
 	"sync/atomic"
@@ -153,7 +154,9 @@ func (v *recordViewer) applyExpressions(ctx context.Context, r recordjson.Record
 		}
 		defer release()
 	}
-	if passes, err := v.filter.Match(ctx, r); !passes {
+	passes, err := v.filter.Match(ctx, r)
+	out.Unchecked = errors.Is(err, recordjson.ErrUndecided)
+	if !passes && !out.Unchecked {
 		return false, err
 	}
 	texts, err := v.columns.Evaluate(ctx, r)

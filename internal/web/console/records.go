@@ -71,7 +71,7 @@ type record struct {
 	Value     *field   `json:"value"`
 	Headers   []header `json:"headers"`
 	Truncated bool     `json:"truncated"`
-	Unchecked bool     `json:"unchecked,omitempty"` // it exceeds the limits of filtering
+	Unchecked bool     `json:"unchecked,omitempty"` // it exceeds the limits of filtering, or the filter cannot test it
 	Columns   []string `json:"columns,omitempty"`
 	Line      string   `json:"line,omitempty"` // the JSON form of the record, unless it is truncated
 

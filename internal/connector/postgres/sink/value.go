@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"regexp"
 	"strconv"
 	"time"
 
@@ -102,6 +103,9 @@ func (c *column) scalarText(value jsontext.Value, e encoding) ([]byte, error) {
 	if e.isDebezium && string(text) == "__debezium_unavailable_value" {
 		return nil, errors.New("it is Debezium's placeholder; give the source table REPLICA IDENTITY FULL")
 	}
+	if c.isSinceEpoch() && hasShortYear(text) {
+		return nil, errors.New("a date needs a year of four digits")
+	}
 	isYearZero := c.isSinceEpoch() && bytes.HasPrefix(text, []byte("0000-"))
 	if isYearZero || (e.isDebezium && c.BuiltInName == "timestamptz") {
 		return withoutSignedYear(text), nil
@@ -126,6 +130,18 @@ func (c *column) isTemporal() bool {
 		return true
 	}
 	return false
+}
+
+var (
+	timeOfDay = regexp.MustCompile(`\d\d?:\d\d(:\d\d(\.\d+)?)?( ?[+-]\d\d(:?\d\d)?)?`)
+	shortDate = regexp.MustCompile(`^\D*(\d\d?(\D+\d\d?)+|\d{6})\D*$`)
+)
+
+// hasShortYear reports whether text is a date such as 22.02.18, in which PostgreSQL would guess the year.
+func hasShortYear(text []byte) bool {
+	first, _, _ := bytes.Cut(text, []byte("-"))
+	isISO := len(first) == len("2026") && len(bytes.Trim(first, "0123456789")) == 0
+	return !isISO && shortDate.Match(timeOfDay.ReplaceAll(text, nil))
 }
 
 // withoutSignedYear converts the years of ISO 8601 that PostgreSQL cannot read, such as +12026 and -0043.

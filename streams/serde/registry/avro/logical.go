@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/twmb/avro"
+
+	"github.com/moldau/moldau/internal/kit/timetext"
 )
 
 // decimalLengthMax limits the bytes and the scale of a decimal, because converting them takes more
@@ -88,10 +90,16 @@ func parseTime(logical, text string) (int64, error) {
 	// Without a fraction in the layout, any number of digits is accepted.
 	layout, fraction, _ := strings.Cut(layout, ".")
 	zone := strings.TrimLeft(fraction, "0")
+	original := text
 	if len(text) > len(time.DateOnly) && text[len(time.DateOnly)] == ' ' { // as SQL writes it
 		text = strings.Replace(text, " ", "T", 1)
 	}
 	t, err := time.Parse(layout+zone, text)
+	if err != nil && zone != "" { // any other form that an import reads without options
+		if instant, otherErr := new(timetext.Parser).Instant(original); otherErr == nil {
+			t, err = instant, nil
+		}
+	}
 	if err != nil {
 		if _, localErr := time.Parse(layout, text); localErr == nil {
 			return 0, errNoZone
