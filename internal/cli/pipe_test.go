@@ -98,6 +98,23 @@ func TestPipeRefusesOrdinaryMistakes(t *testing.T) {
 	s.mustRun("", "group", "seek", "moldau-pipe-mask", "--to", "start")
 }
 
+func TestPipeCopiesARecordThatFitsOnlyCompressed(t *testing.T) {
+	s := pipeShell(t, "in", "out", "bad")
+	large := `{"text":"` + strings.Repeat("lorem ipsum ", 200_000) + `"`
+	s.mustRun("{\"a\":1}\n"+large+",\"a\":1}\n"+large+"}\n{\"a\":1}\n", "produce", "in", "-z", "zstd", "--max-message-bytes", "4000000")
+	s.expectPipe(exitOK, "written=3 rejected=1", "p", "--topics", "in", "--to", "out", "--rejects", "bad", "--map", "del(.value.a)")
+}
+
+func TestPipeEndsWhereItCannotContinue(t *testing.T) {
+	s := pipeShell(t, "in", "out")
+	s.expectPipe(exitUsage, "takes no pattern", "p", "--topics", "in*", "--to", "out")
+	s.mustRun("a\n", "produce", "in")
+	s.expectPipe(exitOK, "written=1", "p", "--topics", "in", "--to", "out", "-z", "lz4")
+	s.mustRun("b\nc\n", "produce", "in")
+	s.mustRun("", "topic", "trim-prefix", "in", "--before", "3", "--yes")
+	s.expectPipe(exitFailed, "has lost the records", "p", "--topics", "in", "--to", "out")
+}
+
 func avroOfStrings(fields ...string) string {
 	for i, name := range fields {
 		fields[i] = fmt.Sprintf(`{"name":%q,"type":"string"}`, name)
@@ -114,6 +131,7 @@ func TestPipeWritesWithTheSchemaOfTheDestination(t *testing.T) {
 	s.expectPipe(exitFailed, `no field "email"`, "own", "--topics", "in", "--to", "own")
 	s.expectPipe(exitOK, "written=1", "own", "--topics", "in", "--to", "own", "--map", "del(.value.email)")
 	s.expectRecords("own", "%v{hex}", "00000000020231")
+	s.expectPipe(exitFailed, "register one for same-value, or add --plain", "same", "--topics", "in", "--to", "same", "--map", "del(.value.email)")
 	s.expectPipe(exitOK, "written=1", "same", "--topics", "in", "--to", "same", "--map", `.value.email = "*"`)
 	s.expectRecords("same", "%v{hex}", "00000000010231022a")
 	s.expectPipe(exitOK, "written=1", "plain", "--topics", "in", "--to", "plain", "--plain")

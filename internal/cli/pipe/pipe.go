@@ -27,6 +27,7 @@ type flags struct {
 	filters, edits               []string
 	secretFiles, secretVariables []string
 	keyFormat, valueFormat       string
+	compression                  string
 	metricsAddress               string
 	dryRun                       bool
 }
@@ -80,6 +81,8 @@ A pipe that filters or routes between compacted topics needs --mode.`,
 	set.BoolVar(&f.dryRun, "dry-run", false, "print the first results, and write and commit nothing")
 	set.BoolVar(&f.options.DropsTombstones, "drop-tombstones", false, "leave out the records whose value is null")
 	set.BoolVar(&f.options.IsPlain, "plain", false, "write decoded JSON, and use no schema in the destination")
+	set.VarP(command.NewEnumFlag(&f.compression, "none", command.CompressionNames()...), "compression", "z",
+		"compression codec of the output")
 	set.StringVar(&f.keyFormat, "key-format", "", "decode keys in this format instead of detecting it")
 	set.StringVar(&f.valueFormat, "value-format", "", "decode values in this format instead of detecting it")
 	set.StringVar(&f.metricsAddress, "metrics-address", "", "host:port on which to serve /metrics (default: none)")
@@ -140,6 +143,7 @@ func (f *flags) parse(c *command.CLI, clientID string) (err error) {
 	if o.ValueFormat, err = recordjson.ParseFormat(f.valueFormat); err != nil {
 		return command.Usagef("--value-format: %v", err)
 	}
+	o.Compression = command.CompressionCodec(f.compression)
 	o.Source = clusterOf(c, clientID)
 	o.Destination = cmp.Or(o.To, recordjson.WithoutStrings(f.to), ".topic")
 	if o.TargetName == "" {
@@ -214,6 +218,8 @@ func (f *flags) checkTopics() error {
 	switch {
 	case len(o.Topics) == 0:
 		return command.Usagef("--topics is required")
+	case slices.ContainsFunc(o.Topics, func(topic string) bool { return ident.CheckTopicName(topic) != nil }):
+		return command.Usagef("--topics needs the names of topics, separated by commas; a pipe takes no pattern")
 	case isLocal && o.To == "" && !o.Mapping.MayRoute():
 		return command.Usagef("--to is required, unless --to-context is given or --map sets .topic")
 	case isLocal && slices.Contains(o.Topics, o.To), slices.Contains(o.Topics, o.Rejects):

@@ -77,7 +77,7 @@ func (o *benchOptions) addRecordFlags(cmd *cobra.Command) {
 	f.Int32Var(&o.batchBytes, "batch-bytes", 64<<10, "maximum batch size in bytes, before compression")
 	command.AcceptSizeUnits(f.Lookup("batch-bytes"))
 	f.Var(command.NewEnumFlag(&o.acks, "all", "all", "1"), "acks", "required acknowledgements")
-	f.VarP(command.NewEnumFlag(&o.compression, "none", "none", "gzip", "snappy", "lz4", "zstd"), "compression",
+	f.VarP(command.NewEnumFlag(&o.compression, "none", command.CompressionNames()...), "compression",
 		"z", "compression codec")
 }
 

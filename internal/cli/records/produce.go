@@ -88,7 +88,7 @@ acknowledgement, which outlasts the failure of a host.`,
 	f.Var(command.NewEnumFlag(&o.partitioner, "auto", "auto", "murmur2", "crc32", "fnv1a", "fnv1amasked"),
 		"partitioner",
 		"hash that chooses the partition of a key")
-	f.VarP(command.NewEnumFlag(&o.compression, "none", "none", "gzip", "snappy", "lz4", "zstd"), "compression",
+	f.VarP(command.NewEnumFlag(&o.compression, "none", command.CompressionNames()...), "compression",
 		"z", "compression codec")
 	f.Var(command.NewEnumFlag(&o.acks, "all", "all", "1", "0"), "acks",
 		"required acknowledgements: all in-sync replicas, the leader (1) or none (0)")
@@ -109,15 +109,6 @@ func completeProduce(c *command.CLI) cobra.CompletionFunc {
 		}
 		return nil, cobra.ShellCompDirectiveDefault // files
 	}
-}
-
-// codecs maps the values of --compression to codecs.
-var codecs = map[string]func() kgo.CompressionCodec{
-	"none":   kgo.NoCompression,
-	"gzip":   kgo.GzipCompression,
-	"snappy": kgo.SnappyCompression,
-	"lz4":    kgo.Lz4Compression,
-	"zstd":   kgo.ZstdCompression,
 }
 
 // acksOptions are the client options for an acks flag. Only acks=all can be idempotent (KIP-98).
@@ -210,7 +201,7 @@ func (o *produceOptions) clientOptions(source *recordSource) []kgo.Opt {
 	const leastBatchBytes = 512 // that the client accepts
 	opts := append(acksOptions(o.acks),
 		kgo.DefaultProduceTopic(source.topic),
-		kgo.ProducerBatchCompression(codecs[o.compression]()),
+		kgo.ProducerBatchCompression(command.CompressionCodec(o.compression)),
 		kgo.ProduceRequestTimeout(produceRequestTimeout),
 		kgo.ProducerLinger(o.linger),
 		kgo.ProducerBatchMaxBytesFn(func(string) int32 { return max(source.batchBytesMax.Load(), leastBatchBytes) }),

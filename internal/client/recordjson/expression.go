@@ -87,7 +87,7 @@ func (e *Expression) find(ctx context.Context, in input, isWanted func(any) bool
 
 // firstResult is find for compiled code. It also returns the doubt at which strict code has halted.
 func firstResult(ctx context.Context, code *gojq.Code, in input, isWanted func(any) bool) (_ any, doubt, err error) {
-	limit := newTimeLimit(ctx, in.bytes)
+	limit := newEvaluationLimit(ctx, in)
 	defer limit.stop()
 	results := code.RunWithContext(limit, in.members)
 	for {

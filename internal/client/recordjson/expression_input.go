@@ -19,6 +19,8 @@ type input struct {
 	members map[string]any
 	bytes   int      // the size of the data that they may hold
 	omitted []string // see addOmitted
+
+	countsSteps bool // instead of time
 }
 
 // wantedMember is a member of the input, and the parts of it on which results depend.

@@ -36,6 +36,7 @@ type Mapping struct {
 	errorTexts []string // the constants that edit raises
 
 	mayDrop, mayChooseTopic bool // the edit
+	replacesValue           bool // perhaps with a part of it
 	misplacesTombstones     bool
 	requiresObject          bool // the edit changes fields of the value, and never looks at what else it may be
 }
@@ -111,6 +112,7 @@ func (m *Mapping) admit(ctx context.Context, r *Record) (in input, passes bool, 
 	if in, err = newInput(r, m.wanted); err != nil {
 		return in, false, err
 	}
+	in.countsSteps = true
 	tests := m.tombstoneTests
 	if r.Source.Value != nil {
 		tests = m.tests
@@ -133,16 +135,17 @@ func unchanged(r *Record) Mapped {
 }
 
 func (m *Mapping) run(ctx context.Context, results []Mapped, r *Record, in input) ([]Mapped, error) {
+	values := valueWriter{field: &r.Value, selection: m.selection["value"], findsParts: m.replacesValue}
 	if m.masks != nil {
 		if output := applyMasks(m.masks, in.members); output != nil {
-			result, err := m.convert(r, in, output)
+			result, err := m.convert(r, in, output, &values)
 			if err != nil {
 				return nil, err
 			}
 			return append(results, result), nil
 		}
 	}
-	limit := newTimeLimit(ctx, in.bytes)
+	limit := newEvaluationLimit(ctx, in)
 	defer limit.stop()
 	outputs := m.edit.RunWithContext(limit, in.members)
 	for range resultsMax + 1 {
@@ -156,7 +159,7 @@ func (m *Mapping) run(ctx context.Context, results []Mapped, r *Record, in input
 		if err, failed := output.(error); failed {
 			return nil, fmt.Errorf("the mapping has failed: %w", m.explain(err))
 		}
-		result, err := m.convert(r, in, output)
+		result, err := m.convert(r, in, output, &values)
 		if err != nil {
 			return nil, err
 		}
@@ -172,7 +175,7 @@ var errNotATimestamp = errors.New("the timestamp is neither Unix milliseconds no
 	"such as 2026-01-31T15:04:05Z")
 
 // convert compares an output with the input.
-func (m *Mapping) convert(r *Record, in input, output any) (result Mapped, err error) {
+func (m *Mapping) convert(r *Record, in input, output any, values *valueWriter) (result Mapped, err error) {
 	before := in.members
 	after, _ := output.(map[string]any)
 	if err := m.checkMembers(before, after); err != nil {
@@ -206,7 +209,7 @@ func (m *Mapping) convert(r *Record, in input, output any) (result Mapped, err e
 		}
 	}
 	if isChanged("value") && r.Source.Value != nil {
-		result.Value, err = r.Value.edit(m.selection["value"], in.withoutOmitted(after["value"]))
+		result.Value, err = values.write(before["value"], in.withoutOmitted(after["value"]))
 	}
 	return result, err
 }
@@ -240,18 +243,6 @@ func isSame(a, b any) bool {
 		return x.Kind() == y.Kind() && x.UnsafePointer() == y.UnsafePointer() && x.Len() == y.Len()
 	}
 	return a == b
-}
-
-// edit returns the JSON of value, which was made from the selected parts of f, or nil if that equals f.
-func (f *Field) edit(selection jsonvalue.Selection, value any) ([]byte, error) {
-	original := f.JSON
-	if f.mayBeJSON && (selection != nil || f.complete().JSON != nil) { // a part of mere text cannot be changed
-		original = f.Bytes
-	}
-	if original == nil {
-		return gojq.Marshal(value)
-	}
-	return jsonvalue.Edit(original, selection, value, gojq.Marshal)
 }
 
 // editHeaders keeps the order, the repetitions and the bytes of the headers whose values are the same.

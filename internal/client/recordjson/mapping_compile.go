@@ -81,7 +81,8 @@ func (m *Mapping) compileEdit(query *gojq.Query, secrets Secrets) error {
 	}
 	m.masks = compileMasks(query)
 	m.mayDrop = mayDrop(query)
-	m.mayChooseTopic = m.writes.members["topic"] != nil || (m.writes.isWhole && strings.Contains(query.String(), "topic"))
+	m.mayChooseTopic = m.MayRoute() && strings.Contains(query.String(), "topic")
+	m.replacesValue = replacesValue(query)
 	m.jsonUse = jsonUseOf(query)
 	m.errorTexts = errorTextsOf(query)
 	m.misplacesTombstones = misplacesTombstones(query)

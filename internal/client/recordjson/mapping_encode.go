@@ -86,10 +86,14 @@ func (e *MappedEncoder) encodePart(
 		r.Headers = withoutSchemaID(r.Headers, name)
 	}
 	encoded, err := e.encodeMember(ctx, r, m, chosen)
-	if err != nil && !IsRegistryFailure(err) {
-		return nil, hideData(err, m.json)
+	switch {
+	case err == nil || IsRegistryFailure(err):
+		return encoded, err
+	case m.encoding.Format.HasSchema() && !chosen.Format.HasSchema():
+		return nil, fmt.Errorf("%w; that is the schema of the input, so register one for %s-%s, or add --plain",
+			hideData(err, m.json), e.Topic, name)
 	}
-	return encoded, err
+	return nil, hideData(err, m.json)
 }
 
 // keepsBytes reports whether unchanged data needs no conversion.

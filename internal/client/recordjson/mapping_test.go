@@ -45,6 +45,7 @@ func TestMappings(t *testing.T) {
 		{edit: "del(.value.who.email, .value.items)", want: `{"z":1.50,"id":9007199254740993,"who":{"name":"Zo\u00eb"}}` + same},
 		{edit: `.value |= {id: (.id + 1), z}`, want: `{"z":1.50,"id":9007199254740994}` + same},
 		{edit: `.value = .value.items[]`, want: `{"n":1}` + same + `|{"n":2}` + same},
+		{edit: `.value |= .after`, value: `{"after":{"z":{}},"after":{"z":1, "a":2}}`, want: `{"z":1, "a":2}` + same},
 		{edit: `select(.value.z == "1.5") | .value = "a"`, want: "a" + same},
 		{
 			route: `"to-\(.value.who.name)"`,
@@ -112,6 +113,43 @@ func TestMappings(t *testing.T) {
 		if !strings.HasPrefix(got, c.want) || (c.want == "" && got != "") {
 			t.Errorf("%+v:\ngot  %s\nwant %s", c, got, c.want)
 		}
+	}
+}
+
+func TestManyResultsTakeLinearWork(t *testing.T) {
+	for edit, form := range map[string]string{
+		`.value = .value.items[]`:                 `{"sku":%d,"a":1}`,
+		`.value = .value.items[] | .value.a += 1`: `{"a":2,"sku":%d}`,
+		`.value.items = .value.items[].sku`:       `{"id":7,"items":%d}`,
+	} {
+		var items []string
+		for i := range 1000 {
+			items = append(items, fmt.Sprintf(`{"sku":%d,"a":1}`, i))
+		}
+		source := &kgo.Record{Value: []byte(`{"id":7,"items":[` + strings.Join(items, ",") + "]}")}
+		records := must(applyMapping(t, must(NewMapping("", "", edit, nil)), source))
+		// An edit allocates as much as the text that it reads.
+		edited := 0
+		for i, r := range records {
+			if want := fmt.Sprintf(form, i); string(r.Value) != want {
+				t.Fatalf("%s: got %s, want %s", edit, r.Value, want)
+			}
+			if cap(r.Value) >= len(source.Value) {
+				edited++
+			}
+		}
+		if len(records) != len(items) || edited > editsOfOriginalMax {
+			t.Errorf("%s: %d of %d results have read the whole record", edit, edited, len(records))
+		}
+	}
+}
+
+func TestEndlessMappingEnds(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes all steps")
+	}
+	if got := mapOne(t, "until(false; .)", &kgo.Record{Value: []byte("a")}); !strings.Contains(got, "too many steps") {
+		t.Error(got)
 	}
 }
 

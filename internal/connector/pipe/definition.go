@@ -18,8 +18,9 @@ import (
 // definition is what a pipe's offsets stand for. It is stored in the status topic, and not with the offsets,
 // because it must outlive those of a deleted topic and those that `group seek` replaces.
 type definition struct {
-	To      string `json:"to"`      // empty if an expression chooses the topic
-	Context string `json:"context"` // of the destination; empty for the source cluster
+	To           string   `json:"to"`           // empty if an expression chooses the topic
+	Context      string   `json:"context"`      // of the destination; empty for the source cluster
+	Destinations []string `json:"destinations"` // that an expression may choose, if they are listed
 	// From and Until are as they were typed, because a position such as "end" moves.
 	From  string `json:"from"`
 	Until string `json:"until"`
@@ -67,7 +68,14 @@ func (p *Pipe) storedDefinition(ctx context.Context, cl *admin.Client) (*definit
 
 func (p *Pipe) currentDefinition(ctx context.Context, cl *admin.Client) (definition, error) {
 	o := &p.options
-	d := definition{To: o.To, Context: o.TargetName, From: o.FromText, Until: o.UntilText, TopicIDs: map[string]string{}}
+	d := definition{
+		To:           o.To,
+		Context:      o.TargetName,
+		Destinations: o.Destinations,
+		From:         o.FromText,
+		Until:        o.UntilText,
+		TopicIDs:     map[string]string{},
+	}
 	metadata, err := cl.Kadm.BrokerMetadata(ctx)
 	if err != nil {
 		return d, admin.Translate(err)

@@ -2,17 +2,14 @@ package pipe
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/client/admin"
-	"github.com/moldau/moldau/internal/connector"
 )
 
 const (
@@ -23,9 +20,6 @@ const (
 	// deliveryTimeout limits the writing of one batch, which must fit into its transaction.
 	deliveryTimeout = 12 * time.Second
 	leaveTimeout    = 2 * time.Second
-
-	fetchBytesMax    = 4 << 20
-	bufferedBytesMax = 32 << 20
 )
 
 // delivery writes the results of a batch, and commits its offsets.
@@ -42,7 +36,7 @@ func fetchOptions() []kgo.Opt {
 		kgo.KeepControlRecords(), // so that the offsets pass the markers, and the lag reaches 0
 		kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()),
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()),
-		kgo.FetchMaxBytes(fetchBytesMax),
+		kgo.FetchMaxBytes(firstFetchBytes),
 	}
 }
 
@@ -54,64 +48,8 @@ func (p *Pipe) groupOptions() []kgo.Opt {
 		kgo.SessionTimeout(sessionTimeout),
 		kgo.HeartbeatInterval(time.Second),
 		kgo.MetadataMaxAge(destinationAgeMax), // finds new partitions
+		kgo.WithHooks(&p.fetchSizer),
 	)
-}
-
-func producerOptions(all ...*destinations) []kgo.Opt {
-	return []kgo.Opt{
-		kgo.RecordPartitioner(kgo.ManualPartitioner()),
-		kgo.ProducerBatchCompression(kgo.NoCompression()), // so that a record's size is known beforehand
-		kgo.MaxBufferedBytes(bufferedBytesMax),
-		kgo.ProducerBatchMaxBytesFn(func(topic string) int32 {
-			const least, most = 512, 16 << 20 // below what the client accepts for a request
-			for _, ds := range all {
-				if limit, ok := ds.limits.Load(topic); ok {
-					return int32(min(max(limit.(int), least), most))
-				}
-			}
-			return batchBytesMax
-		}),
-	}
-}
-
-// produce waits until all records are acknowledged. After an error, the client must be closed.
-func produce(ctx context.Context, client *kgo.Client, lists ...[]kgo.Record) error {
-	failures := make(chan error, 1)
-	note := func(r *kgo.Record, err error) {
-		if err != nil {
-			select {
-			case failures <- explainProduceError(r.Topic, err):
-			default:
-			}
-		}
-	}
-	for _, records := range lists {
-		for i := range records {
-			client.Produce(ctx, &records[i], note)
-		}
-	}
-	if err := client.Flush(ctx); err != nil {
-		return &admin.Error{
-			Message: fmt.Sprintf("the destination has not acknowledged the records within %v", deliveryTimeout),
-			Hint:    "check it with: moldau cluster health",
-		}
-	}
-	select {
-	case err := <-failures:
-		return err
-	default:
-		return nil
-	}
-}
-
-func explainProduceError(topic string, err error) error {
-	isRefused := errors.Is(err, kerr.InvalidRecord) || errors.Is(err, kerr.InvalidTimestamp) ||
-		errors.Is(err, kerr.MessageTooLarge) || errors.Is(err, kerr.InvalidTopicException)
-	if isRefused {
-		return connector.Stopf("with DESCRIBE_CONFIGS on that topic, the pipe finds such a record beforehand",
-			"the topic %s has rejected a record after the committed offsets: %v", topic, err)
-	}
-	return admin.TranslateFor(err, topic)
 }
 
 // closeMember lets the other copies take over at once.
@@ -124,19 +62,23 @@ func closeMember(client *kgo.Client) {
 }
 
 // transactions is the delivery within one cluster.
-type transactions struct{ session *kgo.GroupTransactSession }
+type transactions struct {
+	session *kgo.GroupTransactSession
+	writer  writer
+}
 
 func (p *Pipe) openTransactions(ctx context.Context, c clusters, t *transformer) (delivery, error) {
+	w := p.newWriter(t.outputs, t.rejects)
 	session, err := kgo.NewGroupTransactSession(slices.Concat(
 		c.source.Kafka.Opts(),
 		p.groupOptions(),
-		producerOptions(t.outputs, t.rejects),
+		w.options(),
 		[]kgo.Opt{kgo.TransactionalID(p.group() + "." + p.instance), kgo.TransactionTimeout(transactionTimeout)},
 	)...)
 	if err != nil {
 		return nil, err
 	}
-	d := transactions{session}
+	d := transactions{session, w}
 	// This also aborts a transaction that the previous session has left open.
 	if _, _, err := session.Client().ProducerID(ctx); err != nil {
 		d.close()
@@ -157,7 +99,7 @@ func (t transactions) commit(ctx context.Context, b *batch) (bool, error) {
 	if err := t.session.Begin(); err != nil {
 		return false, err
 	}
-	if err := produce(ctx, t.session.Client(), b.outputs, b.rejects); err != nil {
+	if err := t.writer.produce(ctx, t.session.Client(), b.outputs, b.rejects); err != nil {
 		_, _ = t.session.End(ctx, kgo.TryAbort) // otherwise the next session or the timeout does
 		return false, err
 	}
@@ -166,22 +108,18 @@ func (t transactions) commit(ctx context.Context, b *batch) (bool, error) {
 
 // restrictCommit replaces the offsets of all that was polled with those of what was processed.
 func (b *batch) restrictCommit(req *kmsg.TxnOffsetCommitRequest) error {
-	type partition struct {
-		topic  string
-		number int32
-	}
-	last := map[partition]*kgo.Record{}
+	last := map[topicPartition]*kgo.Record{}
 	for _, r := range b.last {
-		last[partition{r.Topic, r.Partition}] = r
+		last[topicPartition{r.Topic, r.Partition}] = r
 	}
 	for i := range req.Topics {
 		topic := &req.Topics[i]
 		topic.Partitions = slices.DeleteFunc(topic.Partitions, func(p kmsg.TxnOffsetCommitRequestTopicPartition) bool {
-			return last[partition{topic.Topic, p.Partition}] == nil
+			return last[topicPartition{topic.Topic, p.Partition}] == nil
 		})
 		for j := range topic.Partitions {
 			p := &topic.Partitions[j]
-			r := last[partition{topic.Topic, p.Partition}]
+			r := last[topicPartition{topic.Topic, p.Partition}]
 			p.Offset = r.Offset + 1
 			p.LeaderEpoch = r.LeaderEpoch
 		}
@@ -192,21 +130,25 @@ func (b *batch) restrictCommit(req *kmsg.TxnOffsetCommitRequest) error {
 }
 
 // relay is the delivery to another cluster.
-type relay struct{ source, target *kgo.Client }
+type relay struct {
+	source, target   *kgo.Client
+	outputs, rejects writer
+}
 
 func (p *Pipe) openRelay(_ context.Context, c clusters, t *transformer) (delivery, error) {
-	target, err := kgo.NewClient(slices.Concat(c.target.Kafka.Opts(), producerOptions(t.outputs))...)
+	outputs, rejects := p.newWriter(t.outputs), p.newWriter(t.rejects)
+	target, err := kgo.NewClient(slices.Concat(c.target.Kafka.Opts(), outputs.options())...)
 	if err != nil {
 		return nil, err
 	}
 	source, err := kgo.NewClient(slices.Concat(
-		c.source.Kafka.Opts(), p.groupOptions(), producerOptions(t.rejects), []kgo.Opt{kgo.BlockRebalanceOnPoll()},
+		c.source.Kafka.Opts(), p.groupOptions(), rejects.options(), []kgo.Opt{kgo.BlockRebalanceOnPoll()},
 	)...)
 	if err != nil {
 		target.Close()
 		return nil, err
 	}
-	return relay{source, target}, nil
+	return relay{source, target, outputs, rejects}, nil
 }
 
 func (r relay) consumer() *kgo.Client { return r.source }
@@ -223,10 +165,10 @@ func (r relay) commit(ctx context.Context, b *batch) (bool, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, deliveryTimeout)
 	defer cancel()
-	if err := produce(ctx, r.target, b.outputs); err != nil {
+	if err := r.outputs.produce(ctx, r.target, b.outputs); err != nil {
 		return false, err
 	}
-	if err := produce(ctx, r.source, b.rejects); err != nil {
+	if err := r.rejects.produce(ctx, r.source, b.rejects); err != nil {
 		return false, err
 	}
 	return true, r.source.CommitRecords(ctx, b.last...)

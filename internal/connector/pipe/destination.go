@@ -41,6 +41,8 @@ type destination struct {
 	rules      admin.RecordRules
 	encoder    recordjson.MappedEncoder
 	described  time.Time
+
+	takesLargeRecords bool // see errLargeRecord
 }
 
 // destinations describes the topics of one cluster when they are needed.
@@ -51,6 +53,8 @@ type destinations struct {
 	template recordjson.MappedEncoder
 	byName   map[string]*destination
 	limits   sync.Map // the largest batch of each topic, which the producer reads
+
+	takesLargeRecords bool
 }
 
 // get fails only if the cluster or the registry does. A topic that does not exist has its absence.
@@ -91,6 +95,7 @@ func (ds *destinations) describe(ctx context.Context, topic string, earlier *des
 		rules:      ds.client.RecordRules(ctx, details[topic]),
 		encoder:    ds.template,
 	}
+	d.takesLargeRecords = ds.takesLargeRecords
 	if d.rules.BatchBytesMax > 0 {
 		ds.limits.Store(topic, d.rules.BatchBytesMax)
 	}
@@ -123,7 +128,12 @@ func (d *destination) place(r *kgo.Record, sourcePartition int32, now time.Time)
 		r.Partition = d.hash.Partition(r.Key, d.partitions)
 	}
 	if size, limit := admin.RecordSize(r), cmp.Or(d.rules.BatchBytesMax, batchBytesMax); size > limit {
-		return fmt.Errorf("the result has %d bytes, but the max.message.bytes of %s is %d", size, r.Topic, limit)
+		if !fitsCompressed(r, limit) {
+			return fmt.Errorf("the result has %d bytes, but the max.message.bytes of %s is %d", size, r.Topic, limit)
+		}
+		if !d.takesLargeRecords {
+			return errLargeRecord
+		}
 	}
 	return d.rules.Check(r, now)
 }

@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/connector"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/connectorname"
 )
 
@@ -124,6 +126,11 @@ func (p *Pipe) begin(ctx context.Context, cl *admin.Client, s starts) error {
 			return err
 		}
 	}
+	for _, next := range s.committed.ToSortedList("" /* group */) {
+		if next.Offset < s.bounds.Start[next.Topic][next.Partition] {
+			return p.lostRecordsError(next.Topic, next.Partition)
+		}
+	}
 	p.checkGrowth(s.committed, s.bounds.End)
 	if err := p.commitStarts(ctx, cl, s); err != nil {
 		return err
@@ -133,6 +140,14 @@ func (p *Pipe) begin(ctx context.Context, cl *admin.Client, s starts) error {
 	}
 	p.hasStarted = true
 	return nil
+}
+
+func (p *Pipe) lostRecordsError(topic string, partition int32) error {
+	hint := fmt.Sprintf("to accept that, choose where to continue, as in: "+
+		"moldau group seek %s --to start --topic %s:%d",
+		humanize.ShellWord(p.group()), humanize.ShellWord(topic), partition)
+	return connector.Stopf(hint, "partition %d of %s has lost the records at which the pipe would continue",
+		partition, topic)
 }
 
 // markFinished copies the offsets to a second group. While the two are equal, the alerts know that the lag of

@@ -11,8 +11,11 @@ package pipe
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"hash/maphash"
 	"slices"
+
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/client/recordjson"
@@ -47,6 +50,7 @@ type Options struct {
 
 	KeyFormat, ValueFormat recordjson.Format // of the input
 	IsPlain                bool              // write JSON instead of using schemas
+	Compression            kgo.CompressionCodec
 	DropsTombstones        bool
 
 	Source     Cluster
@@ -73,13 +77,17 @@ type Pipe struct {
 	// hasStarted means that this process has checked the definition, and committed where it begins.
 	hasStarted bool
 
+	pollRecords     int // the limit of the next poll
+	fetchSizer      fetchSizer
+	hasLargeRecords bool // see errLargeRecord
+
 	recentKeys  recentKeys
 	isOvertaken map[string]bool // the topics in which recentKeys has found a key
 }
 
 // New returns a pipe, and adds its metrics to the runner.
 func New(runner *connector.Runner, options Options) *Pipe {
-	p := &Pipe{runner: runner, options: options, instance: rand.Text()[:12]}
+	p := &Pipe{runner: runner, options: options, instance: rand.Text()[:12], pollRecords: firstPollRecords}
 	p.recentKeys.seed = maphash.MakeSeed()
 	p.isOvertaken = map[string]bool{}
 	p.counts.mu.byTopic = map[string]count{}
@@ -96,6 +104,16 @@ func (p *Pipe) Run(ctx context.Context) error {
 
 func (p *Pipe) work(ctx context.Context) error {
 	defer func() { p.isRetry = true }()
+	err := p.runSession(ctx)
+	if errors.Is(err, errLargeRecord) {
+		p.runner.Log.Info("compressing with zstd from now on", "cause", err)
+		p.hasLargeRecords = true
+		err = p.runSession(ctx)
+	}
+	return err
+}
+
+func (p *Pipe) runSession(ctx context.Context) error {
 	clusters, err := p.connect(ctx)
 	if err != nil {
 		return err

@@ -21,6 +21,7 @@ type Preview struct {
 
 // Preview processes records until it has a few results. It writes and commits nothing.
 func (p *Pipe) Preview(ctx context.Context) (*Preview, error) {
+	p.hasLargeRecords = true
 	c, err := p.connect(ctx)
 	if err != nil {
 		return nil, err

@@ -1,6 +1,7 @@
 package pipe
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,16 +11,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/client/admin"
-	"github.com/moldau/moldau/internal/connector"
 	"github.com/moldau/moldau/internal/kit/env"
-	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 const (
-	pollRecordsMax = 10_000
-	// A mapping can multiply its input. The size of a poll starts small, and follows the size of the results.
-	firstPollRecords = 100
-	resultBytesMax   = 16 << 20
 	// commitIntervalMin keeps a trickle of records from causing a transaction each.
 	commitIntervalMin = 50 * time.Millisecond
 	// idleInterval is how often a pipe without input checks whether its range has ended.
@@ -47,9 +42,10 @@ type batch struct {
 }
 
 func (b *batch) resultBytes() (n int64) {
-	const overheadBytes = 200
-	for i := range b.outputs {
-		n += int64(len(b.outputs[i].Key) + len(b.outputs[i].Value) + overheadBytes)
+	for _, records := range [...][]kgo.Record{b.outputs, b.rejects} {
+		for i := range records {
+			n += int64(len(records[i].Key) + len(records[i].Value) + recordOverheadBytes)
+		}
 	}
 	return n
 }
@@ -72,25 +68,15 @@ func (p *Pipe) openSession(ctx context.Context, c clusters, t *transformer) (*se
 func (s *session) close() { s.delivery.close() }
 
 func (s *session) run(ctx context.Context) error {
-	limit := firstPollRecords
 	for ctx.Err() == nil {
-		polled := time.Now()
+		polled, limit := time.Now(), s.pollRecords
 		fetches, err := s.poll(ctx, s.delivery.consumer(), limit)
 		if err != nil {
 			return err
 		}
-		if !s.hasRecords && fetches.NumRecords() > 0 {
-			s.hasRecords = true
-			if err := s.confirmDestination(ctx, s.source); err != nil {
-				return err
-			}
-		}
-		b, err := s.process(ctx, fetches)
+		s.fetchSizer.adjust(s.delivery.consumer())
+		b, err := s.deliver(ctx, fetches)
 		if err != nil {
-			return err
-		}
-		// An interrupt lets the batch finish, so that a relay does not repeat it.
-		if err := s.commit(context.WithoutCancel(ctx), b); err != nil {
 			return err
 		}
 		if len(b.last) == 0 && s.stops != nil {
@@ -99,14 +85,34 @@ func (s *session) run(ctx context.Context) error {
 			}
 		}
 		isTrickle := len(b.last) > 0 && fetches.NumRecords() < min(limit, pollRecordsMax/10)
-		if n := fetches.NumRecords(); n > 0 {
-			limit = int(max(min(int64(n)*resultBytesMax/(b.resultBytes()+1), pollRecordsMax), 1))
-		}
 		if isTrickle {
 			_ = env.Sleep(ctx, env.RealClock{}, commitIntervalMin-time.Since(polled)) // the loop checks ctx
 		}
 	}
 	return nil
+}
+
+// deliver processes and commits one poll, and sets the size of the next, also for a later session.
+func (s *session) deliver(ctx context.Context, fetches kgo.Fetches) (*batch, error) {
+	records := fetches.NumRecords()
+	if !s.hasRecords && records > 0 {
+		s.hasRecords = true
+		// Pipes that have started together with this one have stored their definitions and reports by now.
+		if err := cmp.Or(s.confirmDestination(ctx, s.source), s.checkCircle(ctx, s.source)); err != nil {
+			return nil, err
+		}
+	}
+	b, err := s.process(ctx, fetches)
+	if err != nil {
+		return nil, err
+	}
+	began := time.Now()
+	// An interrupt lets the batch finish, so that a relay does not repeat it.
+	err = s.commit(context.WithoutCancel(ctx), b)
+	if records > 0 {
+		s.pollRecords = nextPollRecords(s.pollRecords, records, b.resultBytes(), time.Since(began))
+	}
+	return b, err
 }
 
 func (p *Pipe) poll(ctx context.Context, client *kgo.Client, limit int) (kgo.Fetches, error) {
@@ -124,11 +130,7 @@ func (p *Pipe) poll(ctx context.Context, client *kgo.Client, limit int) (kgo.Fet
 func (p *Pipe) explainFetchError(failed kgo.FetchError) error {
 	_, isTruncated := errors.AsType[*kgo.ErrDataLoss](failed.Err)
 	if isTruncated || errors.Is(failed.Err, kerr.OffsetOutOfRange) {
-		hint := fmt.Sprintf("to accept that, choose where to continue, as in: "+
-			"moldau group seek %s --to start --topic %s:%d", humanize.ShellWord(p.group()),
-			humanize.ShellWord(failed.Topic), failed.Partition)
-		return connector.Stopf(hint, "partition %d of %s has lost the records at which the pipe would continue",
-			failed.Partition, failed.Topic)
+		return p.lostRecordsError(failed.Topic, failed.Partition)
 	}
 	if failed.Topic == "" {
 		return admin.GroupError(p.group(), failed.Err)

@@ -47,8 +47,8 @@ func (p *Pipe) newTransformer(ctx context.Context, c clusters) (*transformer, er
 			Schemas:          schemas,
 			FailedLookupsMax: failedLookupsMax,
 		},
-		outputs: &destinations{client: c.target, schemas: schemas},
-		rejects: &destinations{client: c.source},
+		outputs: &destinations{client: c.target, schemas: schemas, takesLargeRecords: p.hasLargeRecords},
+		rejects: &destinations{client: c.source, takesLargeRecords: p.hasLargeRecords},
 		isLocal: c.areOne(),
 	}
 	t.outputs.template.IsPlain = o.IsPlain
@@ -178,9 +178,10 @@ func (t *transformer) encode(
 	return d.place(r, in.Source.Partition, now)
 }
 
-// classify returns a recordError, unless the fault may be the registry's.
+// classify returns a recordError, unless the fault may be the registry's or the session's.
 func classify(ctx context.Context, err error) error {
-	if ctx.Err() != nil || errors.Is(err, serde.ErrTemporary) || errors.Is(err, recordjson.ErrNamedSchema) {
+	isRegistrys := errors.Is(err, serde.ErrTemporary) || errors.Is(err, recordjson.ErrNamedSchema)
+	if ctx.Err() != nil || isRegistrys || errors.Is(err, errLargeRecord) {
 		return err
 	}
 	return recordError{err}
@@ -202,10 +203,11 @@ func (t *transformer) reject(ctx context.Context, source *kgo.Record, cause erro
 		header("partition", strconv.Itoa(int(source.Partition))),
 		header("offset", strconv.FormatInt(source.Offset, 10)),
 		header("timestamp", strconv.FormatInt(source.Timestamp.UnixMilli(), 10)))
-	if err := d.place(&r, source.Partition, now); err != nil {
+	err = d.place(&r, source.Partition, now)
+	if err != nil && !errors.Is(err, errLargeRecord) {
 		return r, recordError{fmt.Errorf("%w; it cannot go to %s either: %v", cause, r.Topic, err)}
 	}
-	return r, nil
+	return r, err
 }
 
 // stopAt returns the error that ends a pipe at a record.
