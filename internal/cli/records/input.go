@@ -2,6 +2,7 @@ package records
 
 import (
 	"bufio"
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -9,6 +10,10 @@ import (
 	"io"
 	"iter"
 	"os"
+
+	"golang.org/x/text/encoding"
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 
 	"github.com/moldau/moldau/internal/cli/command"
 	"github.com/moldau/moldau/internal/client/admin"
@@ -37,9 +42,10 @@ const (
 // lineReader reads the input of `produce`, and passes it on in chunks. It sends a chunk before each read,
 // which may block, so no line waits for a later one.
 type lineReader struct {
-	stdin io.Reader
-	split splitter
-	to    chan<- []line
+	stdin   io.Reader
+	split   splitter
+	charset encoding.Encoding // may be nil
+	to      chan<- []line
 
 	chunk      []line
 	chunkBytes int
@@ -108,7 +114,7 @@ func (r *lineReader) readFile(ctx context.Context, name string) error {
 			return 0, err
 		}
 		return in.Read(b)
-	}))
+	}), r.charset)
 	if err != nil {
 		return command.WithLocation(source, err)
 	}
@@ -116,6 +122,9 @@ func (r *lineReader) readFile(ctx context.Context, name string) error {
 		l.source = source
 		if err != nil {
 			return command.WithLocation(l.location(), err)
+		}
+		if r.charset != nil && l.err == nil && bytes.ContainsRune(l.text, '\ufffd') { // as a decoder marks them
+			l.err = errors.New("the text has bytes that its --encoding lacks")
 		}
 		l.text = r.keep(l.text)
 		r.chunk = append(r.chunk, l)
@@ -134,11 +143,14 @@ type readFunc func([]byte) (int, error)
 func (f readFunc) Read(b []byte) (int, error) { return f(b) }
 
 // openText unpacks in, and converts it to UTF-8 if it has a byte order mark, as Excel and Windows PowerShell
-// write.
-func openText(in io.Reader) (*bufio.Reader, error) {
+// write, or else from charset, which may be nil.
+func openText(in io.Reader, charset encoding.Encoding) (*bufio.Reader, error) {
 	content, _, err := unpack(bufio.NewReaderSize(in, readBytes))
 	if err != nil {
 		return nil, err
+	}
+	if charset != nil {
+		content = transform.NewReader(content, unicode.BOMOverride(charset.NewDecoder()))
 	}
 	text := bufio.NewReaderSize(content, readBytes)
 	// A longer peek could wait for a terminal's second line.

@@ -164,6 +164,7 @@ func produce(c *command.CLI, cmd *cobra.Command, o produceOptions, topic string,
 	if err := o.learnTopic(ctx, cl.Admin, source); err != nil {
 		return err
 	}
+	source.charset = input.charset
 	if source.split, err = input.splitter(ctx, textBytesMax(o.maxBatchBytes), c.Stderr); err != nil {
 		return err
 	}

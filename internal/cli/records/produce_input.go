@@ -13,6 +13,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"golang.org/x/text/encoding"
+	"golang.org/x/text/encoding/htmlindex"
 
 	"github.com/moldau/moldau/internal/cli/command"
 	"github.com/moldau/moldau/internal/client/admin"
@@ -29,7 +31,9 @@ type inputOptions struct {
 	json, jsonArray, csv bool
 	delimiter            string
 	headerLine           int
+	columns              []string
 	decimalComma         bool
+	encoding             string
 
 	key, separator         string
 	hasKey                 bool
@@ -59,6 +63,8 @@ func (o *inputOptions) register(cmd *cobra.Command) {
 	f.StringVar(&o.delimiter, "delimiter", "",
 		"character between the cells of --csv (default: a comma, semicolon or tab, whichever fits)")
 	f.IntVar(&o.headerLine, "header-line", 0, "line of the header of --csv (default: the first below any title)")
+	f.StringSliceVar(&o.columns, "columns", nil, "names of the columns of --csv, for a file without a header")
+	f.StringVar(&o.encoding, "encoding", "", "encoding of the input, such as windows-1252 (default: UTF-8)")
 	f.BoolVar(&o.decimalComma, "decimal-comma", false, "read 1,5 in a column of numbers as 1.5")
 	f.StringVar(&o.keyFrom, "key-from", "", "expression for the key of each record, such as .value.id")
 	f.StringVar(&o.timestampFrom, "timestamp-from", "", "expression for the timestamp of each record")
@@ -80,13 +86,19 @@ type recordInput struct {
 	extractor *recordjson.Extractor
 	split     []byte // the separator of the key, without its escapes
 	constant  []kgo.RecordHeader
+	charset   encoding.Encoding // nil takes the bytes as they are
 }
 
 // newRecordInput checks the options, and applies them to encoder. It sends no request.
 func newRecordInput(o inputOptions, encoder *recordjson.Encoder) (_ *recordInput, err error) {
 	in := &recordInput{inputOptions: o, encoder: encoder}
-	if !o.csv && (o.delimiter != "" || o.headerLine != 0 || o.decimalComma) {
-		return nil, command.Usagef("--delimiter, --header-line and --decimal-comma need --csv")
+	if !o.csv && (o.delimiter != "" || o.headerLine != 0 || o.columns != nil || o.decimalComma) {
+		return nil, command.Usagef("--delimiter, --header-line, --columns and --decimal-comma need --csv")
+	}
+	if o.encoding != "" {
+		if in.charset, err = htmlindex.Get(o.encoding); err != nil {
+			return nil, command.Usagef("--encoding %q is unknown; use a name such as windows-1252", o.encoding)
+		}
 	}
 	if encoder.Key, err = o.keys.encoding(); err != nil {
 		return nil, err
@@ -163,6 +175,7 @@ func (in *recordInput) splitter(ctx context.Context, bytesMax int64, notices io.
 func (in *recordInput) csvOptions(ctx context.Context, bytesMax int64) (csvrows.Options, error) {
 	o := csvrows.Options{
 		HeaderLine:   in.headerLine,
+		Columns:      in.columns,
 		Times:        in.encoder.Times,
 		DecimalComma: in.decimalComma,
 		RowBytesMax:  bytesMax,

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"golang.org/x/text/encoding"
 
 	"github.com/moldau/moldau/internal/cli/command"
 	"github.com/moldau/moldau/internal/client/admin"
@@ -18,11 +19,12 @@ import (
 
 // recordSource reads the input of `produce`, and makes records of it that the topic will accept.
 type recordSource struct {
-	input *recordInput
-	split splitter
-	stdin io.Reader
-	files []string
-	skip  int64
+	input   *recordInput
+	split   splitter
+	charset encoding.Encoding // may be nil
+	stdin   io.Reader
+	files   []string
+	skip    int64
 
 	topic         string
 	partitions    int32 // 0 if the topic does not exist yet
@@ -41,7 +43,7 @@ func (s *recordSource) forEachChunk(ctx context.Context, visit func([]line) erro
 	// This goroutine exits at the end of the input or when readCtx is done. It is not awaited,
 	// because a read from a terminal can block until the process exits.
 	go func() {
-		reader := lineReader{stdin: s.stdin, split: s.split, to: chunks}
+		reader := lineReader{stdin: s.stdin, split: s.split, charset: s.charset, to: chunks}
 		readErr <- reader.readFiles(readCtx, s.files)
 		close(chunks)
 	}()

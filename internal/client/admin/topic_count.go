@@ -145,10 +145,18 @@ func roundStep(span time.Duration) time.Duration {
 
 // stepTimes returns the start of each step, and until. The first is from if it must not be earlier.
 func stepTimes(from, until time.Time, step time.Duration, isExact bool) (times []time.Time) {
-	_, seconds := until.Zone()
+	zone := until.Location()
+	_, seconds := from.In(zone).Zone()
 	offset := time.Duration(seconds) * time.Second // Truncate rounds in UTC
-	for t := from.Add(offset).Truncate(step).Add(-offset); t.Before(until); t = t.Add(step) {
-		times = append(times, t.In(until.Location()))
+	for clock := from.Add(offset).Truncate(step).UTC(); ; clock = clock.Add(step) {
+		t := clock.Add(-offset).In(zone)
+		if step%(24*time.Hour) == 0 { // a day begins at midnight, whatever its length
+			t = time.Date(clock.Year(), clock.Month(), clock.Day(), 0, 0, 0, 0, zone)
+		}
+		if !t.Before(until) {
+			break
+		}
+		times = append(times, t)
 	}
 	if len(times) == 0 || !from.Before(until) {
 		return nil

@@ -83,7 +83,13 @@ func TestUnusualFiles(t *testing.T) {
 		{text: "a,b\n1,M\xfcller\n", want: `2: column "b": the text is not in UTF-8`},
 		{text: "a,b\n1\n3,4\n5,6\n", want: `2: the row has 1 of the header's 2 cells {"a":"3"`},
 		{text: "a,b\n1,2,5\n3,4\n", want: `2: cell 3 has "5"`},
-		{text: "a,b\n1,5\" disk\n3,4\n", want: `2: bare " in non-quoted-field`},
+		{text: "a,b\n1,5\" disk\n3,4\n", want: `{"a":"1","b":"5\" disk"} {"a":"3","b":"4"}`},
+		{text: "a;b\n2\" x 4\";\"c;\n\"\"d\"\"\"\n", want: `{"a":"2\" x 4\"","b":"c;\n\"d\""}`},
+		{text: "a,b\n1,\"5\" disk\n3,4\n", want: `2: extraneous or missing " in quoted-field`},
+		{text: "a,b\n1,5\" \xff\n", want: `2: column "b": the text is not in UTF-8`},
+		{text: "1;Ann\n2;Bo\n", options: Options{Columns: []string{"n", "name"}}, want: `{"n":"1","name":"Ann"} {"n":"2"`},
+		{text: "Title\nx,x\n1,2\n", options: Options{Columns: []string{"a", "b"}, HeaderLine: 2}, want: `{"a":"1","b":"2"}`},
+		{text: "1,2,3\n", options: Options{Columns: []string{"a", "b"}}, want: `1: cell 3 has "3"`},
 		{text: "a,b\n1,\"2\n" + strings.Repeat("3,4\n", 10_000), want: "2: the row is too long"},
 	} {
 		if got := strings.Join(read(c.text, c.options), " "); !strings.HasPrefix(got, c.want) {

@@ -55,6 +55,9 @@ func inferLayout(in *bufio.Reader, o Options) (layout, error) {
 	if o.HeaderLine > 0 {
 		return layout{delimiter: best.delimiter, headerLine: o.HeaderLine}, nil
 	}
+	if o.Columns != nil { // the only header is a line with sep=
+		return layout{delimiter: best.delimiter, headerLine: max(firstLine-1, 0)}, nil
+	}
 	return best.findHeader(firstLine)
 }
 

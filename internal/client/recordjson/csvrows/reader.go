@@ -19,9 +19,10 @@ import (
 
 // Options say how to read a file. All but RowBytesMax may be zero.
 type Options struct {
-	Delimiter    rune    // 0 detects a comma, a semicolon or a tab
-	HeaderLine   int     // from 1; 0 takes the first row below any title
-	Fields       *Fields // nil without a schema
+	Delimiter    rune     // 0 detects a comma, a semicolon or a tab
+	HeaderLine   int      // from 1; 0 takes the first row below any title
+	Columns      []string // take the place of the header, if the file has one at HeaderLine
+	Fields       *Fields  // nil without a schema
 	Times        timetext.Parser
 	DecimalComma bool // numbers are written as 1,5
 	RowBytesMax  int64
@@ -34,9 +35,12 @@ type Reader struct {
 
 	options Options
 	limited *io.LimitedReader
+	quotes  *quoteHider
 	rows    *csv.Reader
 	header  []string
 	columns []column
+	// headerLine is the last line before the rows, if Options.Columns names them.
+	headerLine int
 }
 
 // Error is a fault of the file.
@@ -50,7 +54,7 @@ type Error struct {
 func (e *Error) Error() string { return e.Err.Error() }
 func (e *Error) Unwrap() error { return e.Err }
 
-var errNotUTF8 = errors.New(`the text is not in UTF-8; save the file as "CSV UTF-8", or convert it with iconv`)
+var errNotUTF8 = errors.New(`the text is not in UTF-8; name its encoding, as in --encoding windows-1252`)
 
 // NewReader reads up to the header. It returns io.EOF for a file without a row. The layout is inferred from
 // what fits the buffer of in.
@@ -59,9 +63,17 @@ func NewReader(in *bufio.Reader, o Options) (*Reader, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &Reader{TitleLines: l.titleLines, options: o, limited: &io.LimitedReader{R: in}}
+	r := &Reader{TitleLines: l.titleLines, options: o, quotes: newQuoteHider(in, l.delimiter)}
+	r.limited = &io.LimitedReader{R: r.quotes}
 	r.rows = newCSVReader(r.limited, l.delimiter)
 	r.rows.ReuseRecord = true
+	if o.Columns != nil {
+		r.headerLine = l.headerLine
+		if err := r.setHeader(o.Columns); err != nil {
+			return nil, fmt.Errorf("--columns: %w", err)
+		}
+		return r, nil
+	}
 	for {
 		cells, line, err := r.readRow()
 		if fault, ok := errors.AsType[*Error](err); ok && fault.IsLocal && line < l.headerLine {
@@ -91,11 +103,12 @@ func (r *Reader) readRow() (cells []string, line int, err error) {
 	for {
 		r.limited.N = r.options.RowBytesMax
 		cells, err = r.rows.Read()
+		r.quotes.restore(cells)
 		if invalid, ok := errors.AsType[*csv.ParseError](err); ok {
 			line = invalid.StartLine
 			err = &Error{
 				Line:    line,
-				Err:     fmt.Errorf("%w; a cell with a quote must be in quotes, and double its own", invalid.Err),
+				Err:     fmt.Errorf("%w; a cell in quotes must end with one, and double its own", invalid.Err),
 				IsLocal: invalid.Line == line,
 			}
 		} else if len(cells) > 0 {
@@ -104,7 +117,7 @@ func (r *Reader) readRow() (cells []string, line int, err error) {
 		if r.limited.N == 0 {
 			err = &Error{Line: line, Err: errors.New("the row is too long for a record; a quote may be unclosed")}
 		}
-		if err != nil || countFilled(cells) > 0 {
+		if err != nil || (countFilled(cells) > 0 && line > r.headerLine) {
 			return cells, line, err
 		}
 	}
@@ -147,9 +160,10 @@ func (r *Reader) checkName(name string, columns int) error {
 		return errNotUTF8
 	case strings.Contains(name, "\r"):
 		return errors.New("the lines end with a carriage return alone; save the file with LF or CRLF")
+	case r.options.Columns != nil:
 	case r.options.HeaderLine == 0 && looksLikeData(name):
-		return fmt.Errorf("the header has %.40q, which looks like data; the file needs a row with the names of "+
-			"its columns, and --header-line says where that is", name)
+		return fmt.Errorf("the header has %.40q, which looks like data; name the columns with --columns, "+
+			"or the line of the header with --header-line", name)
 	case r.options.Delimiter == 0 && columns == 1 && strings.ContainsAny(name, "|,;\t"):
 		return errors.New("cannot tell what separates the columns; name it with --delimiter")
 	}

@@ -124,9 +124,10 @@ func (f *feed) migratedRemedy(r *kgo.Record) string {
 	}
 	source, table, _ := strings.Cut(f.Topic, ".")
 	schema, name, isQualified := strings.Cut(table, ".")
-	if isQualified {
-		table = postgres.ParseTopicPart(schema) + "." + postgres.ParseTopicPart(name)
+	if !isQualified || strings.Contains(name, ".") { // a source would not name a topic so, but a pipe may
+		return "If the table is already migrated, run `moldau pg resync` for the table that these records come from."
 	}
+	table = postgres.ParseTopicPart(schema) + "." + postgres.ParseTopicPart(name)
 	return fmt.Sprintf("If the table is already migrated, run `moldau pg resync %s --tables %s`.",
 		humanize.ShellWord(source), humanize.ShellWord(table))
 }
