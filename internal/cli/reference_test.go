@@ -80,6 +80,9 @@ func renderCommand(b *strings.Builder, cmd *cobra.Command) {
 		fmt.Fprintf(b, "\n```text\n%s\n```\n", usage)
 	}
 	if cmd.HasAvailableSubCommands() {
+		if own := cmd.LocalNonPersistentFlags(); own.HasAvailableFlags() { // as those of `moldau pipe NAME`
+			renderFlags(b, own)
+		}
 		b.WriteString("\n| Command | |\n|---|---|\n")
 		for _, sub := range cmd.Commands() {
 			renderCommandLink(b, sub)
