@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net/http"
@@ -14,9 +15,11 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
-// hook is an endpoint that answers with the status in each body, or else with 200.
+// hook is an endpoint that answers with the status in each body, or else with 200. It answers 429 once.
 type hook struct {
 	*httptest.Server
 	mu       sync.Mutex
@@ -37,6 +40,9 @@ func startHook(t *testing.T) *hook {
 		status, _ := strconv.Atoi(string(body))
 		w.Header().Set("Location", "/elsewhere")
 		if status == http.StatusTooManyRequests {
+			if slices.Index(h.bodies, string(body)) < len(h.bodies)-1 {
+				return
+			}
 			w.Header().Set("Retry-After", "1")
 		}
 		w.WriteHeader(max(status, http.StatusOK))
@@ -46,25 +52,41 @@ func startHook(t *testing.T) *hook {
 	return h
 }
 
+// awaitKept waits until a queue has n records to deliver, postponed or not, and no dead letter.
+func (s queueShell) awaitKept(name string, n int64) {
+	s.t.Helper()
+	poll.Every(20*time.Millisecond).UntilNoError(s.t, "the queue keeps its records", func() error {
+		if q := s.describe(name); q.Ready+q.Delayed != n || q.Dead.Records != 0 {
+			return fmt.Errorf("it is %+v", q)
+		}
+		return nil
+	})
+}
+
 func TestWorkPostsAndAcknowledgesByStatus(t *testing.T) {
 	s := newQueueShell(t, 1)
 	h := startHook(t)
 	s.do("queue create jobs --attempts 2 --backoff 0")
 	s.mustRun("400\n503\n201\n", "produce", "jobs")
-	r := s.run("", "queue", "work", "jobs", "--post", h.URL, "--max", "6")
-	if !strings.Contains(r.stderr, "1 accepted, 1 released, 1 rejected, 2 postponed, 1 dead") {
+	r := s.run("", "queue", "work", "jobs", "--post", h.URL, "--max", "4")
+	if !strings.Contains(r.stderr, "1 accepted, 1 released, 1 rejected") || !strings.Contains(r.stderr, "postponed, 1 dead") {
 		t.Errorf("%+v", r)
 	}
-	s.awaitOutput("queue dead-letters jobs", "rejected at attempt 1 with `HTTP 400 \"the reason\"`")
+	s.awaitOutput("queue dead-letters jobs", "rejected at attempt 1 with `HTTP 400`")
 	s.awaitOutput("consume dlq.jobs --until end -f %h", "__dlq.moldau.failure=HTTP 503")
 	if slices.ContainsFunc(h.requests, func(r *http.Request) bool { return r.RemoteAddr != h.requests[0].RemoteAddr }) {
 		t.Error("the requests have used several connections")
 	}
 
 	s.mustRun("429\n", "produce", "jobs")
-	s.do("queue work jobs --max 2 -j 2 --post " + h.URL)
-	attempt := h.requests[7].Header.Get("Moldau-Attempt")
-	if pause := h.times[7].Sub(h.times[6]); pause < time.Second || attempt != "1" {
+	first := len(h.requests)
+	ctx, stop := context.WithCancel(t.Context())
+	wait := s.start(ctx, "queue", "work", "jobs", "-j", "2", "--post", h.URL)
+	s.awaitCounts("jobs", "dead=2")
+	stop()
+	wait()
+	attempt := h.requests[first+1].Header.Get("Moldau-Attempt")
+	if pause := h.times[first+1].Sub(h.times[first]); pause < time.Second || attempt != "1" {
 		t.Errorf("the request was repeated after %v, as attempt %s", pause, attempt)
 	}
 
@@ -79,22 +101,26 @@ func TestWrongURLMakesNoDeadLetters(t *testing.T) {
 	s := newQueueShell(t, 1)
 	h := startHook(t)
 	s.do("queue create jobs --attempts 2")
-	s.mustRun("404\n200\n403\n", "produce", "jobs")
-	if r := s.run("", "queue", "work", "jobs", "--post", h.URL, "--max", "3"); !strings.Contains(r.stderr, "2 postponed") {
+	s.mustRun("404\n403\n200\n", "produce", "jobs")
+	r := s.run("", "queue", "work", "jobs", "--post", h.URL, "--max", "1")
+	if r.code != exitOK || !strings.Contains(r.stderr, "1 accepted, 0 released, 0 rejected") {
 		t.Errorf("single refusals: %+v", r)
 	}
 	s.mustRun(strings.Repeat("410\n", 20), "produce", "jobs")
 	s.refuses("queue work jobs --post "+h.URL, "stays in the queue")
-	s.awaitCounts("jobs", "ready=19 delayed=3")
+	s.awaitKept("jobs", 22)
 }
 
 func TestWorkOutlastsAnOutage(t *testing.T) {
 	s := newQueueShell(t, 1)
 	s.do("queue create jobs --attempts 2 --backoff 0")
 	s.mustRun(strings.Repeat("a\n", 8), "produce", "jobs")
-	var requests atomic.Int32
-	endpoint := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		if requests.Add(1) <= 5 {
+	var isUp atomic.Bool
+	endpoint := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Moldau-Offset") == "5" {
+			isUp.Store(true)
+		}
+		if !isUp.Load() {
 			w.WriteHeader(http.StatusBadGateway)
 		}
 	}))
@@ -103,7 +129,7 @@ func TestWorkOutlastsAnOutage(t *testing.T) {
 	if err := os.WriteFile(file, []byte(endpoint.URL+"\r\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	r := s.run("", "queue", "work", "jobs", "--post", "@"+file, "--idle", "2s", "--metrics-address", "127.0.0.1:0")
+	r := s.run("", "queue", "work", "jobs", "--post", "@"+file, "--max", "8", "--metrics-address", "127.0.0.1:0")
 	for _, want := range []string{"serving metrics", "is failing (HTTP 502)", "accepts records again", "8 accepted, 0 released"} {
 		if !strings.Contains(r.stderr, want) {
 			t.Errorf("%q is not in %+v", want, r)
@@ -143,12 +169,12 @@ func TestUnreachableEndpointCostsNoAttempt(t *testing.T) {
 	s := newQueueShell(t, 1)
 	s.do("queue create jobs --attempts 2 --backoff 0")
 	s.mustRun("a\nb\nc\n", "produce", "jobs")
-	r := s.run("", "queue", "work", "jobs", "--post", "http://"+deadAddress+"/secret", "--max", "3")
-	if !strings.Contains(r.stderr, "cannot reach") || !strings.Contains(r.stderr, "0 rejected, 3 postponed") ||
-		strings.Contains(r.stderr, "secret") {
+	r := s.run("", "queue", "work", "jobs", "--post", "http://"+deadAddress+"/secret", "--idle", "1ms")
+	if !strings.Contains(r.stderr, "cannot reach") || !strings.Contains(r.stderr, "0 released, 0 rejected") ||
+		strings.Contains(r.stderr, "secret") || r.code != exitFailed || !strings.Contains(r.stderr, "has not accepted") {
 		t.Errorf("%+v", r)
 	}
-	s.awaitCounts("jobs", "ready=3")
+	s.awaitKept("jobs", 3)
 }
 
 func TestMorePartitionsNeedConsentWhereKeysMatter(t *testing.T) {

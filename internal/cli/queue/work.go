@@ -29,8 +29,8 @@ const concurrencyMax = 1000
 // postTimeout replaces the lock duration as the default limit, because a request that hangs is common.
 const postTimeout = time.Minute
 
-// countDelayedTimeout limits how long an unavailable broker can hold up the summary.
-const countDelayedTimeout = 5 * time.Second
+// describeTimeout limits how long an unavailable broker can hold up the summary.
+const describeTimeout = 5 * time.Second
 
 func newQueueWork(c *command.CLI) *cobra.Command {
 	var options worker.Options
@@ -105,7 +105,8 @@ On SIGINT or SIGTERM, work takes no more records and lets the running commands f
 		"exit statuses that make the record a dead letter at once")
 	flags.DurationVar(&options.Grace, "grace", 25*time.Second,
 		"time that running commands have to finish after a signal")
-	flags.Int64Var(&options.Max, "max", 0, "exit after this many deliveries (default: no limit)")
+	flags.Int64Var(&options.Max, "max", 0,
+		"exit after this many deliveries, not counting postponed ones (default: no limit)")
 	flags.DurationVar(&options.Idle, "idle", 0, "exit once no record has been ready for this long (default: never)")
 	flags.StringSliceVar(&options.Topics, "topic", nil, "topics to consume (default: those of the queue)")
 	flags.StringVar(&metricsAddress, "metrics-address", "", "host:port on which to serve /metrics (default: none)")
@@ -179,7 +180,7 @@ func work(ctx context.Context, c *command.CLI, options worker.Options) (err erro
 	var result workResult
 	result.Result, err = worker.Run(ctx, options)
 	if err == nil {
-		result.Delayed = countDelayed(ctx, c, options.Queue)
+		err = result.checkRemainder(ctx, c, options.Queue)
 	}
 	if c.Output == "json" {
 		return errors.Join(c.Print(result, nil /* text */), err)
@@ -209,22 +210,30 @@ type workResult struct {
 	Delayed int64 `json:"delayed,omitempty"`
 }
 
-// countDelayed returns the number of delayed records in a queue. It returns 0 if they cannot be counted,
-// as after a signal or without the permission, because that is no failure of the work.
-func countDelayed(ctx context.Context, c *command.CLI, name string) int64 {
-	ctx, cancel := context.WithTimeout(ctx, countDelayedTimeout)
+// checkRemainder counts the delayed records, and fails if the worker has left records that it had postponed.
+func (r *workResult) checkRemainder(ctx context.Context, c *command.CLI, name string) error {
+	// The queue cannot be described after a signal or without the permission, which is no failure of the work.
+	if q, err := describeBriefly(ctx, c, name); err == nil {
+		r.Delayed = q.Delayed
+		r.Undelivered = min(r.Undelivered, q.Ready+q.InFlight+q.Delayed) // other workers have done the rest
+	}
+	if r.Undelivered == 0 {
+		return nil
+	}
+	return fmt.Errorf("--idle has ended the work, but the endpoint has not accepted %s, which the queue keeps",
+		humanize.Plural(r.Undelivered, "postponed record"))
+}
+
+func describeBriefly(ctx context.Context, c *command.CLI, name string) (q queue.Description, err error) {
+	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()
 	cl, err := c.ConnectQuietly(ctx)
 	if err != nil {
-		return 0
+		return q, err
 	}
 	defer cl.Close()
 	// The count of dead letters is not needed, so it gets as little time as possible.
-	q, err := queue.Describe(ctx, cl.Admin, name, c.Now(), 0 /* deadLetterBudget */)
-	if err != nil {
-		return 0
-	}
-	return q.Delayed
+	return queue.Describe(ctx, cl.Admin, name, c.Now(), 0 /* deadLetterBudget */)
 }
 
 func topicsToWork(ctx context.Context, c *command.CLI, options worker.Options) ([]string, error) {

@@ -3,6 +3,7 @@ package worker
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -34,4 +35,19 @@ func (r *runner) decode(ctx context.Context, d *delivery) (status kgo.AckStatus,
 	d.Key = decoded.Key.Readable()
 	d.Value = decoded.Value.Readable()
 	return noAck, true
+}
+
+// retryWhileUnavailable calls try until it returns nil, ctx ends or the worker is interrupted.
+func (w *worker) retryWhileUnavailable(ctx context.Context, try func() error) {
+	const backoffMin, backoffMax = 100 * time.Millisecond, 5 * time.Second
+	for backoff := backoffMin; ; backoff = min(2*backoff, backoffMax) {
+		err := try()
+		if err == nil || ctx.Err() != nil {
+			return
+		}
+		w.warnUnlessRepeated(err)
+		if !w.sleep(ctx, backoff) {
+			return
+		}
+	}
 }

@@ -1,7 +1,6 @@
 package worker
 
 import (
-	"bytes"
 	"fmt"
 	"io"
 	"net/http"
@@ -37,17 +36,14 @@ const (
 
 // outcomeOf closes a response.
 func outcomeOf(response *http.Response) outcome {
-	body, _ := io.ReadAll(io.LimitReader(response.Body, responseBytesMax)) // the status alone decides
+	// The body is not reported, because an error page can repeat a secret URL.
+	_, _ = io.CopyN(io.Discard, response.Body, responseBytesMax)
 	_ = response.Body.Close()
 	o := outcome{meaning: meaningOf(response.StatusCode), status: response.StatusCode}
 	if o.meaning == isAccepted {
 		return o
 	}
 	o.text = fmt.Sprintf("HTTP %d", o.status)
-	body = bytes.TrimSpace(body)
-	if len(body) > 0 {
-		o.text += fmt.Sprintf(" %.200q", body)
-	}
 	if wait := parseRetryAfter(response.Header.Get("Retry-After")); wait > 0 && o.meaning != settingsAreWrong {
 		o.meaning = endpointIsBusy
 		o.retryAfter = wait

@@ -171,21 +171,6 @@ func (w *worker) awaitPause() {
 	}
 }
 
-// retryWhileUnavailable calls try until it returns nil, ctx ends or the worker is interrupted.
-func (w *worker) retryWhileUnavailable(ctx context.Context, try func() error) {
-	const backoffMin, backoffMax = 100 * time.Millisecond, 5 * time.Second
-	for backoff := backoffMin; ; backoff = min(2*backoff, backoffMax) {
-		err := try()
-		if err == nil || ctx.Err() != nil {
-			return
-		}
-		w.warnUnlessRepeated(err)
-		if !w.sleep(ctx, backoff) {
-			return
-		}
-	}
-}
-
 // sleep returns false at once if ctx ends or the worker is interrupted.
 func (w *worker) sleep(ctx context.Context, d time.Duration) bool {
 	ctx, cancel := context.WithCancel(ctx)

@@ -68,7 +68,7 @@ func (w *worker) runCommands() error {
 		status = r.settle(d, status)
 		// A record is exhausted if it has failed on its last attempt.
 		isExhausted := r.reportFailure(d, status)
-		w.end(status, isExhausted, d.postponement != nil)
+		w.end(d, status, isExhausted)
 		if err != nil {
 			return err
 		}

@@ -50,8 +50,8 @@ type Options struct {
 	RejectStatuses []int
 	Timeout        *time.Duration // of one command; 0 for none, and nil for the lock duration of a queue
 	Grace          time.Duration  // for the running commands, once the worker stops; 0 stops them at once
-	Max            int64          // deliveries
-	Idle           time.Duration  // without a running command or a ready record
+	Max            int64          // deliveries that are not postponed
+	Idle           time.Duration  // without a ready record or a delivery that is not postponed
 
 	// The commands inherit Stdout and Stderr. Stderr also gets a line for each failure.
 	Stdout, Stderr io.Writer
@@ -73,6 +73,9 @@ type Result struct {
 	Exhausted int64 `json:"exhausted"`
 	// Unconfirmed deliveries have no acknowledgement that the broker confirmed, and may be repeated.
 	Unconfirmed int64 `json:"unconfirmed"`
+	// Undelivered is the number of records whose last delivery was postponed, if Idle has ended the work.
+	// Another worker may have delivered them since.
+	Undelivered int64 `json:"undelivered,omitempty"`
 }
 
 // Run works on the queue until ctx ends, a limit is reached, or an error occurs that would affect every
@@ -81,6 +84,7 @@ func Run(ctx context.Context, o Options) (Result, error) {
 	w := &worker{Options: o, http: newHTTPClient(o.Concurrency)}
 	defer w.http.CloseIdleConnections()
 	w.mu.warned = map[string]time.Time{}
+	w.mu.postponed = map[recordID]bool{}
 	var output sync.Mutex
 	w.Stdout = serialized(o.Stdout, &output)
 	w.Stderr = serialized(o.Stderr, &output)
@@ -160,10 +164,11 @@ type worker struct {
 	mu struct {
 		sync.Mutex
 		result     Result
-		reserved   int64                // how often a runner has asked to fetch a record
-		started    int64                // commands that have begun
+		reserved   int64                // deliveries that count towards Max, or that runners are fetching or working on
+		finished   int64                // deliveries that count towards Max
 		running    int                  // commands that have begun and not ended
-		lastActive time.Time            // when the latest command ended
+		lastActive time.Time            // when the latest of the finished deliveries ended
+		postponed  map[recordID]bool    // in their last delivery; at most suspectsMax
 		warned     map[string]time.Time // when each recent warning was written
 	}
 }
@@ -173,8 +178,11 @@ type worker struct {
 func (w *worker) reserve() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if w.Max > 0 && w.mu.reserved == w.Max {
+		return false
+	}
 	w.mu.reserved++
-	return w.Max == 0 || w.mu.reserved <= w.Max
+	return true
 }
 
 // begin reports whether a command may start. If so, the caller must call end.
@@ -184,20 +192,21 @@ func (w *worker) begin() bool {
 	if w.polling.Err() != nil {
 		return false
 	}
-	w.mu.started++
 	w.mu.running++
-	if w.mu.started == w.Max { // never with a Max of 0
-		w.stop()
-	}
 	return true
 }
 
 // end counts a delivery. status is the acknowledgement that the broker has confirmed, or noAck.
-func (w *worker) end(status kgo.AckStatus, isExhausted, isPostponed bool) {
+func (w *worker) end(d *delivery, status kgo.AckStatus, isExhausted bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.mu.running--
-	w.mu.lastActive = time.Now()
+	isPostponed := d.postponement != nil
+	if isPostponed {
+		w.notePostponedLocked(d.id())
+	} else {
+		w.noteFinishedLocked(d.id())
+	}
 	switch {
 	case isExhausted:
 		w.mu.result.Exhausted++
@@ -214,6 +223,23 @@ func (w *worker) end(status kgo.AckStatus, isExhausted, isPostponed bool) {
 	}
 }
 
+// notePostponedLocked returns the reservation, so that the runner fetches again.
+func (w *worker) notePostponedLocked(id recordID) {
+	w.mu.reserved--
+	if len(w.mu.postponed) < suspectsMax {
+		w.mu.postponed[id] = true
+	}
+}
+
+func (w *worker) noteFinishedLocked(id recordID) {
+	delete(w.mu.postponed, id)
+	w.mu.lastActive = time.Now()
+	w.mu.finished++
+	if w.mu.finished == w.Max { // never with a Max of 0
+		w.stop()
+	}
+}
+
 func (w *worker) runningCommands() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -223,7 +249,8 @@ func (w *worker) runningCommands() int {
 func (w *worker) stopIfInactiveFor(d time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.mu.running == 0 && time.Since(w.mu.lastActive) >= d {
+	if w.polling.Err() == nil && w.mu.running == 0 && time.Since(w.mu.lastActive) >= d {
+		w.mu.result.Undelivered = int64(len(w.mu.postponed))
 		w.stop()
 	}
 }
