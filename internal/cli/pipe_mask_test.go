@@ -61,3 +61,21 @@ func TestPipeReadsExpressionsAndSecretsFromFiles(t *testing.T) {
 	s.expectPipe(exitOK, "written=1", append(mask, "--secret-file", "salt="+file("key\r\n"))...)
 	s.expectRecords("out", "%v", `{"card":"** **","text":"f7bc83f4"}`)
 }
+
+func TestPipeShowsNoComputedName(t *testing.T) {
+	s := pipeShell(t, "in", "bad")
+	s.mustRun(`{"card":"4111-1111-1111"}`, "produce", "in")
+	pipe := []string{"pipe", "p", "--topics", "in", "--to", ".value.card", "--until", "end"}
+	for _, args := range [][]string{
+		append(pipe, "--dry-run"),
+		pipe,
+		{"pipe", "status", "p"},
+	} {
+		r := s.run("", args...)
+		if text := r.stdout + r.stderr; strings.Contains(text, "4111-") || !strings.Contains(text, "<computed> does not exist") {
+			t.Errorf("%q: %+v", args, r)
+		}
+	}
+	s.mustRun("", append(pipe, "--rejects", "bad")...)
+	s.awaitOutput("consume bad --until end -f %h", "the topic <computed> does not exist")
+}

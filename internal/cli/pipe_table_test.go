@@ -2,6 +2,7 @@ package cli
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -19,7 +20,7 @@ func TestPipeKeepsTablesRight(t *testing.T) {
 	s.expectPipe(exitOK, "written=4", "log", "--topics", "in", "--to", "log", "--filter", ".value.ok")
 
 	route := []string{"p", "--topics", "in", "--to", ".value.to", "--filter", ".value.ok", "--map", ".value |= .to | .key |= ascii_upcase"}
-	s.expectPipe(exitFailed, "would stay in the compacted topic world", route...)
+	s.expectPipe(exitFailed, "would stay in the compacted topic <computed>", route...)
 	route = append(route, "--mode", "table")
 	s.expectPipe(exitUsage, "in --destinations", route...)
 	s.expectPipe(exitFailed, "its destination is not in --destinations", append(route, "--destinations", "eu")...)
@@ -28,8 +29,8 @@ func TestPipeKeepsTablesRight(t *testing.T) {
 		s.expectPipe(exitUsage, "must follow from the old key alone", append(route, "--map", edit)...)
 	}
 	s.expectPipe(exitOK, "written=10", route...)
-	s.awaitOutput("consume eu --until end -f %k", "AABBA")
-	s.awaitOutput("consume world --until end -f %k", "AABBA")
+	fewer := append(slices.Clone(route[:len(route)-1]), "eu")
+	s.expectPipe(exitFailed, "belongs to a pipe that writes to eu, world", fewer...)
 	s.expectRecords("eu", "%k=%v[%h]", "A=[] A=eu[] B=eu[] B=[] A=[]")
 	s.expectRecords("world", "%k=%v[%h]", "A=world[user=ann] A=[] B=[] B=[] A=[]")
 }

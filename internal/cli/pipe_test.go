@@ -4,8 +4,10 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/moldau/moldau/internal/cli/command"
+	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
 func pipeShell(t *testing.T, topics ...string) shell {
@@ -28,9 +30,13 @@ func (s shell) expectPipe(code int, want string, args ...string) {
 
 func (s shell) expectRecords(topic, format, want string) {
 	s.t.Helper()
-	if got := s.mustRun("", "consume", topic, "--until", "end", "--decode", "-f", format+" "); got != want+" " {
-		s.t.Errorf("%s has\n%s\nwant\n%s", topic, got, want)
-	}
+	// The markers of a transaction are written after its commit has returned.
+	poll.Every(20*time.Millisecond).UntilNoError(s.t, topic+" has "+want, func() error {
+		if got := s.mustRun("", "consume", topic, "--until", "end", "--decode", "-f", format+" "); got != want+" " {
+			return fmt.Errorf("it has %s", got)
+		}
+		return nil
+	})
 }
 
 func TestPipeStopsAtABadRecordAndContinues(t *testing.T) {
@@ -66,7 +72,7 @@ func TestPipeRoutesARange(t *testing.T) {
 		s.mustRun(fmt.Sprintf(`{"n":%d}`, n), "produce", "in")
 	}
 	route := []string{"route", "--topics", "in", "--to", `"to-\(.value.n)"`, "--map", "., .", "--from", "1"}
-	s.expectPipe(exitFailed, "the topic to-3 does not exist", route...)
+	s.expectPipe(exitFailed, "the topic <computed> does not exist", route...)
 	s.expectPipe(exitOK, "written=2 rejected=1", append(route, "--rejects", "bad", "--until", "4")...)
 	s.expectRecords("to-2", "%v", `{"n":2} {"n":2}`)
 	s.expectPipe(exitOK, "written=2 rejected=0", route...)

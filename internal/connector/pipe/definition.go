@@ -44,7 +44,9 @@ func decodeDefinition(stored []byte) (d definition, ok bool) {
 
 func (d definition) destination() string {
 	to := "topics that an expression or the source names"
-	if d.To != "" {
+	if len(d.Destinations) > 0 {
+		to = strings.Join(d.Destinations, ", ")
+	} else if d.To != "" {
 		to = d.To
 	}
 	if d.Context != "" {
@@ -136,8 +138,12 @@ func (p *Pipe) checkSources(stored, current definition, s starts) error {
 	return nil
 }
 
+// checkDestination allows more Destinations, because a record for an unlisted one fails until it is added. One
+// that is dropped would keep its rows for ever.
 func (p *Pipe) checkDestination(stored definition) error {
-	if stored.To == p.options.To && stored.Context == p.options.TargetName {
+	o := &p.options
+	isDropped := func(topic string) bool { return topic != o.To && !slices.Contains(o.Destinations, topic) }
+	if stored.To == o.To && stored.Context == o.TargetName && !slices.ContainsFunc(stored.Destinations, isDropped) {
 		return nil
 	}
 	hint := "give this pipe another name; to continue at the same offsets instead, stop the other and run: " +

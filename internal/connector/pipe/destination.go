@@ -5,6 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -55,6 +58,7 @@ type destinations struct {
 	limits   sync.Map // the largest batch of each topic, which the producer reads
 
 	takesLargeRecords bool
+	needsRules        bool // an unanswered request for them is an error
 }
 
 // get fails only if the cluster or the registry does. A topic that does not exist has its absence.
@@ -94,6 +98,9 @@ func (ds *destinations) describe(ctx context.Context, topic string, earlier *des
 		partitions: int32(len(details[topic].Partitions)),
 		rules:      ds.client.RecordRules(ctx, details[topic]),
 		encoder:    ds.template,
+	}
+	if err := checkAnswered(details[topic], d.rules); err != nil && ds.needsRules {
+		return nil, err
 	}
 	d.takesLargeRecords = ds.takesLargeRecords
 	if d.rules.BatchBytesMax > 0 {
@@ -136,4 +143,27 @@ func (d *destination) place(r *kgo.Record, sourcePartition int32, now time.Time)
 		}
 	}
 	return d.rules.Check(r, now)
+}
+
+// nameInText matches what may be the name of a topic or of its subject.
+var nameInText = regexp.MustCompile(`[a-zA-Z0-9._-]+`)
+
+// hideComputedName removes the name of a destination from an error about it, unless the user has typed that name.
+// A computed name can be a record's data, and errors of the cluster and the registry repeat it too.
+func (o *Options) hideComputedName(err error, topic string) error {
+	if slices.Contains(slices.Concat(o.Topics, o.Destinations, []string{o.To, o.Rejects}), topic) {
+		return err
+	}
+	hide := func(word string) string {
+		rest, hasName := strings.CutPrefix(word, topic)
+		if hasName && slices.Contains([]string{"", "-key", "-value"}, strings.TrimRight(rest, ".")) {
+			return "<computed>" + rest
+		}
+		return word
+	}
+	return &admin.Error{
+		Message: nameInText.ReplaceAllStringFunc(err.Error(), hide),
+		Hint:    nameInText.ReplaceAllStringFunc(hintOf(err), hide),
+		Err:     err,
+	}
 }

@@ -1,7 +1,6 @@
 package pipe
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -98,8 +97,11 @@ func (s *session) deliver(ctx context.Context, fetches kgo.Fetches) (*batch, err
 	if !s.hasRecords && records > 0 {
 		s.hasRecords = true
 		// Pipes that have started together with this one have stored their definitions and reports by now.
-		if err := cmp.Or(s.confirmDestination(ctx, s.source), s.checkCircle(ctx, s.source)); err != nil {
+		if err := s.confirmDestination(ctx, s.source); err != nil {
 			return nil, err
+		}
+		if err := s.checkCircle(ctx, s.source); err != nil && ctx.Err() == nil {
+			s.runner.Log.Warn("cannot check whether pipes form a circle", "error", err)
 		}
 	}
 	b, err := s.process(ctx, fetches)

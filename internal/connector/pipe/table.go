@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -27,29 +28,69 @@ const (
 	Table Mode = "table"
 )
 
-// mayLeaveOldRows reports whether the user has to choose a mode before the pipe writes to a compacted topic.
-func (p *Pipe) mayLeaveOldRows(ctx context.Context, cl *admin.Client) (bool, error) {
+// modeNeed says why the user has to choose a mode before the pipe writes to a compacted topic.
+type modeNeed struct {
+	isNeeded bool
+	// undescribed is a source that counts as compacted, because the user may not read its configs. It is empty
+	// if another source is known to be compacted.
+	undescribed string
+}
+
+func (p *Pipe) findModeNeed(ctx context.Context, cl *admin.Client) (need modeNeed, err error) {
 	if p.options.Mode != "" || !p.options.Mapping.MaySelect() {
-		return false, nil
+		return need, nil
 	}
 	topics, err := cl.TopicMetadata(kadm.WithAuthorizedOps(ctx), p.options.Topics...)
-	for _, topic := range topics {
+	if err != nil {
+		return need, err
+	}
+	for _, topic := range topics.Sorted() {
+		if topic.Err != nil {
+			continue
+		}
 		rules := cl.RecordRules(ctx, topic)
-		if isUnknown := rules.BatchBytesMax == 0; topic.Err == nil && (isUnknown || rules.IsCompacted()) {
-			return true, nil
+		if err := checkAnswered(topic, rules); err != nil {
+			return need, err
+		}
+		if rules.IsCompacted() {
+			return modeNeed{isNeeded: true}, nil
+		}
+		if !mayDescribeConfigs(topic) {
+			need = modeNeed{isNeeded: true, undescribed: topic.Topic}
 		}
 	}
-	return false, err
+	return need, nil
+}
+
+func mayDescribeConfigs(topic kadm.TopicDetail) bool {
+	return slices.Contains(topic.AuthorizedOperations, kadm.OpDescribeConfigs)
+}
+
+// checkAnswered returns a retriable error if the rules are unknown although the user may read them.
+func checkAnswered(topic kadm.TopicDetail, rules admin.RecordRules) error {
+	if rules.BatchBytesMax == 0 && mayDescribeConfigs(topic) {
+		return fmt.Errorf("the cluster has not answered the request for the configs of %s", topic.Topic)
+	}
+	return nil
+}
+
+// refusal is the error for a compacted destination.
+func (n modeNeed) refusal(topic string) error {
+	hint := "--mode table deletes such a row; it sends a tombstone for every other key to each destination, " +
+		"which shows those keys there and deletes the rows of other pipes. --mode events leaves the row."
+	if n.undescribed != "" {
+		hint += fmt.Sprintf(" The source %s counts as compacted, because the pipe may not read its configs; "+
+			"if it is not, an ACL that allows DESCRIBE_CONFIGS on it makes a mode unnecessary.", n.undescribed)
+	}
+	return connector.Stopf(hint, "choose a --mode: a row that stops passing the filter, or is routed elsewhere, "+
+		"would stay in the compacted topic %s", topic)
 }
 
 func (t *transformer) checkMode(topic string, d *destination) error {
-	if !t.needsMode || !d.rules.IsCompacted() {
-		return nil
+	if t.modeNeed.isNeeded && d.rules.IsCompacted() {
+		return t.modeNeed.refusal(topic)
 	}
-	const hint = "--mode table deletes such a row; it sends a tombstone for every other key to each destination, " +
-		"which shows those keys there and deletes the rows of other pipes. --mode events leaves the row."
-	return connector.Stopf(hint, "choose a --mode: a row that stops passing the filter, or is routed elsewhere, "+
-		"would stay in the compacted topic %s", topic)
+	return nil
 }
 
 // tableDestinations returns the topics that may have a row of the source.

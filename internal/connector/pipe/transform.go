@@ -20,13 +20,13 @@ import (
 
 // transformer turns input records into the records to write.
 type transformer struct {
-	options   *Options
-	decoder   recordjson.Decoder
-	outputs   *destinations
-	rejects   *destinations // in the source cluster
-	isLocal   bool          // the outputs are in the source cluster too
-	needsMode bool          // before it writes to a compacted topic
-	mappings  []recordjson.Mapped
+	options  *Options
+	decoder  recordjson.Decoder
+	outputs  *destinations
+	rejects  *destinations // in the source cluster
+	isLocal  bool          // the outputs are in the source cluster too
+	modeNeed modeNeed
+	mappings []recordjson.Mapped
 }
 
 // recordError means that one record cannot be processed, whereas others can.
@@ -57,9 +57,10 @@ func (p *Pipe) newTransformer(ctx context.Context, c clusters) (*transformer, er
 		t.outputs.schemas = o.Target.Schemas(ctx)
 	}
 	var err error
-	if t.needsMode, err = p.mayLeaveOldRows(ctx, c.source); err != nil {
+	if t.modeNeed, err = p.findModeNeed(ctx, c.source); err != nil {
 		return nil, err
 	}
+	t.outputs.needsRules = t.modeNeed.isNeeded
 	known := append([]string{o.To}, o.Destinations...)
 	if o.To == "" && !o.Mapping.MayRoute() {
 		known = o.Topics
@@ -127,7 +128,7 @@ func (t *transformer) appendResults(
 			m.Topic = cmp.Or(t.options.To, m.Topic)
 		}
 		if out, err = t.appendResult(ctx, out, in, m, now); err != nil {
-			return nil, err
+			return nil, t.options.hideComputedName(err, m.Topic)
 		}
 	}
 	if isTable {

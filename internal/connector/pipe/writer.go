@@ -48,15 +48,18 @@ func fitsCompressed(r *kgo.Record, limit int) bool {
 // writer produces to the destinations in one cluster.
 type writer struct {
 	all         []*destinations
+	hideName    func(err error, topic string) error
 	codec       kgo.CompressionCodec
 	endsBatches bool // see errLargeRecord
 }
 
 func (p *Pipe) newWriter(all ...*destinations) writer {
+	w := writer{all: all, hideName: p.options.hideComputedName, codec: p.options.Compression}
 	if p.hasLargeRecords {
-		return writer{all: all, codec: kgo.ZstdCompression(), endsBatches: true}
+		w.codec = kgo.ZstdCompression()
+		w.endsBatches = true
 	}
-	return writer{all: all, codec: p.options.Compression}
+	return w
 }
 
 func (w writer) options() []kgo.Opt {
@@ -89,7 +92,7 @@ func (w writer) produce(ctx context.Context, client *kgo.Client, lists ...[]kgo.
 	note := func(r *kgo.Record, err error) {
 		if err != nil {
 			select {
-			case failures <- explainProduceError(r.Topic, err):
+			case failures <- w.hideName(explainProduceError(r.Topic, err), r.Topic):
 			default:
 			}
 		}
