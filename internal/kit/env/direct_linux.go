@@ -37,7 +37,7 @@ func BypassPageCache(f File) {
 		return
 	}
 	// Some file systems accept the flag and then refuse the access, or demand larger blocks.
-	block := DirectMemory(directAlign)
+	block := allocAligned(directAlign, directAlign)
 	_, err := of.ReadAt(block, directAlign)
 	if err == nil {
 		_, err = of.WriteAt(block, directAlign)
@@ -125,8 +125,10 @@ func readDirect(fd int, buf []byte, off int64, n int) ([]byte, error) {
 }
 
 // allocAligned allocates n bytes at an address that is a multiple of align, a power of two.
-func allocAligned(n, align int) []byte {
-	b := make([]byte, n+align)
+func allocAligned(n, align int) []byte { return alignedPart(make([]byte, n+align), n, align) }
+
+// alignedPart returns the first n bytes of b that begin at a multiple of align.
+func alignedPart(b []byte, n, align int) []byte {
 	at := -int(uintptr(unsafe.Pointer(&b[0]))) & (align - 1) // the distance to the next multiple
 	return b[at : at+n]
 }
@@ -134,16 +136,23 @@ func allocAligned(n, align int) []byte {
 // hugePage is the huge page size of common processors.
 const hugePage = 2 << 20
 
-// DirectMemory returns n bytes that are aligned for direct access. From 1 MiB on, they lie in huge pages if
-// possible, so that the device transfers one contiguous piece of memory instead of hundreds of small pages.
-func DirectMemory(n int) []byte {
+// DirectMemory returns n bytes that are aligned for direct access, and a function that frees them. From 1 MiB on,
+// they lie in huge pages if possible, and outside the heap, whose target their padding would raise.
+func DirectMemory(n int) (b []byte, free func()) {
 	if n < hugePage/2 {
-		return allocAligned(n, directAlign)
+		return allocAligned(n, directAlign), func() {}
 	}
-	b := allocAligned(max(n, hugePage), hugePage)
+	size := max(n, hugePage)
+	padded, free := OffHeap[byte](size + hugePage)
+	return useHugePages(alignedPart(padded, size, hugePage))[:n], free
+}
+
+// useHugePages lets a device transfer b as one contiguous piece of memory instead of hundreds of small pages. b must
+// be aligned to them, and loses its content.
+func useHugePages(b []byte) []byte {
 	_ = unix.Madvise(b, unix.MADV_HUGEPAGE) // a hint
 	_ = unix.Madvise(b, unix.MADV_DONTNEED) // the heap may have had small pages there
-	return b[:n]
+	return b
 }
 
 // DirectBuffer reads from a file with O_DIRECT while other readers keep using the page cache. The
@@ -159,7 +168,7 @@ func (d *DirectBuffer) Load(f File, off int64, n int) (b []byte, err error) {
 		return nil, errors.ErrUnsupported
 	}
 	if d.page == nil {
-		d.page = DirectMemory(hugePage)
+		d.page = useHugePages(allocAligned(hugePage, hugePage))
 	}
 	// A goroutine woken by the network poller runs on the polling thread. If that thread blocks on
 	// the disk, all connections stall. Yielding makes the runtime start another thread.

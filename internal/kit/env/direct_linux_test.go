@@ -166,7 +166,8 @@ func TestBypassPageCache(t *testing.T) {
 	canEvict := !env.Resident(f, 0, size)
 	env.BypassPageCache(f)
 	for _, n := range []int{size / 2, 4096} {
-		b := env.DirectMemory(n)
+		b, free := env.DirectMemory(n)
+		t.Cleanup(free)
 		copy(b, strconv.Itoa(n))
 		copy(want[size-n:], b)
 		if _, err := f.WriteAt(b, int64(size-n)); err != nil {

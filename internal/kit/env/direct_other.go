@@ -13,8 +13,8 @@ func DirectReader(f File) io.ReaderAt { return f }
 // BypassPageCache does nothing on this platform. On Linux it makes a file bypass the page cache.
 func BypassPageCache(File) {}
 
-// DirectMemory returns n bytes. On Linux they are aligned for BypassPageCache.
-func DirectMemory(n int) []byte { return make([]byte, n) }
+// DirectMemory returns n bytes, and a function that frees them. On Linux they are aligned for BypassPageCache.
+func DirectMemory(n int) (b []byte, free func()) { return make([]byte, n), func() {} }
 
 // Resident returns true, because page cache residency is unknown on this platform.
 func Resident(File, int64, int) bool { return true }

@@ -52,6 +52,7 @@ type Journal struct {
 		sync.Mutex
 		file  env.File         // nil unless the journal is open; it may bypass the page cache
 		buf   []byte           // for all reads and writes of file; see bufferLocked
+		free  func()           // of buf
 		tails []commitlog.Tail // by the index of their Append
 		// erased is the position, as in mu, up to which Erase has come. It is negative within the earlier runs.
 		erased int64
@@ -161,6 +162,10 @@ func (j *Journal) Close() {
 		_ = j.commit.file.Close() // each commit has been synced
 		j.commit.file = nil
 	}
+	if j.commit.buf != nil {
+		j.commit.free()
+		j.commit.buf = nil
+	}
 }
 
 // Usage returns the bytes of the ring that await a checkpoint, and its size. Both are 0 before Open.
@@ -247,7 +252,7 @@ func commitBytesMax(ringBytes int64) int64 {
 func (j *Journal) bufferLocked(n int64) []byte {
 	if j.commit.buf == nil {
 		_, size := j.Usage()
-		j.commit.buf = env.DirectMemory(int(commitBytesMax(size)))
+		j.commit.buf, j.commit.free = env.DirectMemory(int(commitBytesMax(size)))
 	}
 	return j.commit.buf[:n]
 }
