@@ -49,6 +49,7 @@ type shareFetchOp struct {
 	client    *server.Peer
 	operation *share.Operation // applies the acknowledgements and acquires the records
 	payer     *quota.Client    // nil unless the records are charged to a consumer_byte_rate
+	knowsTags bool             // the member has sent one of Moldau's own
 }
 
 func shareFetch(h *Handlers, c *server.Call, req *kmsg.ShareFetchRequest) server.Pending {
@@ -60,7 +61,7 @@ func shareFetch(h *Handlers, c *server.Call, req *kmsg.ShareFetchRequest) server
 	if code != errcode.None {
 		return server.Now(shareFetchError(code, message))
 	}
-	f := &shareFetchOp{handlers: h, client: c.Peer}
+	f := &shareFetchOp{handlers: h, client: c.Peer, knowsTags: request.IsRenewing}
 	request.Fetch = h.shareFetchLimits(c, req)
 	throttle := f.applyQuota(c, request)
 	// Both epochs need a new session: NoShareSession (-2147483648) takes one while the request
@@ -209,6 +210,7 @@ func (f *shareFetchOp) write(r *server.Reply) {
 		JobTimeoutMs:  int32(f.operation.JobTimeout().Milliseconds()),
 		Partitions:    make([]wire.ShareFetchResult, len(results)),
 	}
+	resp.TakesPostponements = f.knowsTags
 	bytes := 0
 	for i, result := range results {
 		out := &resp.Partitions[i]

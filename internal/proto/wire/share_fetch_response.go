@@ -15,6 +15,8 @@ type ShareFetchResponse struct {
 	LockTimeoutMs int32
 	KeepsLocks    bool  // see KeepLocksTag
 	JobTimeoutMs  int32 // see JobTimeoutTag; 0 omits it
+	// TakesPostponements says that the broker knows PostponeTag.
+	TakesPostponements bool
 	// Partitions has the partitions of each topic next to each other.
 	Partitions []ShareFetchResult
 	Endpoints  []NodeEndpoint // of the leaders that the partitions name
@@ -73,7 +75,7 @@ func (r *ShareFetchResponse) AppendTo(dst []byte) ([]byte, []Splice) {
 
 func (a *appender) shareFetchTags(r *ShareFetchResponse) {
 	count := 0
-	for _, isSet := range [...]bool{r.KeepsLocks, r.JobTimeoutMs != 0} {
+	for _, isSet := range [...]bool{r.KeepsLocks, r.JobTimeoutMs != 0, r.TakesPostponements} {
 		if isSet {
 			count++
 		}
@@ -85,6 +87,9 @@ func (a *appender) shareFetchTags(r *ShareFetchResponse) {
 	if r.JobTimeoutMs != 0 {
 		a.tag(JobTimeoutTag, 4 /* size */)
 		a.int32(r.JobTimeoutMs)
+	}
+	if r.TakesPostponements {
+		a.tag(PostponeTag, 0 /* size */)
 	}
 }
 

@@ -41,6 +41,7 @@ const (
 	JobTimeoutTag = 10097
 	// PostponeTag of a ShareFetch or ShareAcknowledge request says that the records which it releases are not at
 	// fault. Their deliveries do not count, and they wait for its value: milliseconds, as 4 bytes.
+	// In the response to a ShareFetch with KeepLocksTag, it is empty, and says that the broker knows this tag.
 	PostponeTag = 10098
 	// FailureTag of a ShareFetch or ShareAcknowledge request says why the records which it rejects or releases
 	// have failed. It holds text for their dead letters.

@@ -34,6 +34,7 @@ func (r *runner) decode(ctx context.Context, d *delivery) (status kgo.AckStatus,
 	}
 	d.Key = decoded.Key.Readable()
 	d.Value = decoded.Value.Readable()
+	d.isDecoded = true
 	return noAck, true
 }
 

@@ -39,6 +39,16 @@ func newHTTPClient(concurrency int) *http.Client {
 	}
 }
 
+// postInTurn sends a record once the endpoint and the limit of concurrent requests allow that.
+func (r *runner) postInTurn(ctx context.Context, d *delivery) (kgo.AckStatus, error) {
+	if status, ok := r.awaitTurn(ctx, d); !ok {
+		return status, nil
+	}
+	r.requests <- struct{}{} // waits only if there are spare runners
+	defer func() { <-r.requests }()
+	return r.attempt(ctx, d, r.post)
+}
+
 // awaitTurn waits until a record may be sent. If it returns false, status is the record's acknowledgement.
 func (r *runner) awaitTurn(ctx context.Context, d *delivery) (status kgo.AckStatus, ok bool) {
 	for {

@@ -106,23 +106,39 @@ func (r *runner) process(d *delivery) (kgo.AckStatus, error) {
 	var watchers sync.WaitGroup
 	defer watchers.Wait()
 	defer stop(nil)
-	// Either watcher stops the work, with its reason as the cause.
 	watchers.Go(func() { stop(r.holdLock(ctx, d)) })
-	if r.Post != nil {
-		if status, ok := r.awaitTurn(ctx, d); !ok {
-			return status, nil
+	if r.Post == nil {
+		return r.attempt(ctx, d, r.execute)
+	}
+	for {
+		status, err := r.postInTurn(ctx, d)
+		if d.postponement == nil || d.canPostpone {
+			return status, err
+		}
+		wait := *d.postponement
+		d.postponement = nil
+		d.failure = ""
+		if err != nil || !r.keep(ctx, d, wait) {
+			return noAck, err
 		}
 	}
-	watchers.Go(func() { stop(r.awaitLimit(ctx, d)) })
-	if r.Schemas != nil {
+}
+
+// attempt calls work with a context that also ends at the time limit, with the reason as its cause.
+func (r *runner) attempt(
+	ctx context.Context, d *delivery, work func(context.Context, *delivery) (kgo.AckStatus, error),
+) (kgo.AckStatus, error) {
+	ctx, stop := context.WithCancelCause(ctx)
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	defer stop(nil)
+	watcher.Go(func() { stop(r.awaitLimit(ctx, d)) })
+	if r.Schemas != nil && !d.isDecoded {
 		if status, ok := r.decode(ctx, d); !ok {
 			return status, nil
 		}
 	}
-	if r.Post != nil {
-		return r.post(ctx, d)
-	}
-	return r.execute(ctx, d)
+	return work(ctx, d)
 }
 
 // afterStop returns the acknowledgement for work that ctx or an interrupt has ended.

@@ -50,6 +50,8 @@ type delivery struct {
 	lockExpiry     time.Time     // unless the session or the leadership ends first
 	keepsLock      bool          // the next leader keeps the lock
 	jobTimeout     time.Duration // the lock duration of a queue, or 0
+	canPostpone    bool          // the broker would not count a postponement as an attempt
+	isDecoded      bool
 
 	failure      string // the command's exit status or timeout, or the outcome of the request
 	attemptLimit int64  // the queue's delivery count limit; 0 if unknown
@@ -164,6 +166,7 @@ func (s *session) fetch(wait time.Duration) (*delivery, error) {
 		s.timeout = nextTimeout // only a download shows that a shorter one is enough
 		locked.lockExpiry = sent.Add(s.lockDuration)
 		locked.keepsLock = s.keepsLocks
+		locked.canPostpone = hasTag(&resp.UnknownTags, wire.PostponeTag)
 		if ms := wire.TaggedField(&resp.UnknownTags, wire.JobTimeoutTag); len(ms) == 4 {
 			locked.jobTimeout = time.Duration(binary.BigEndian.Uint32(ms)) * time.Millisecond
 		}
@@ -268,10 +271,14 @@ func (s *session) send(req *kmsg.ShareFetchRequest, timeout time.Duration) (*kms
 	}
 	if resp.AcquisitionLockTimeoutMillis > 0 {
 		s.lockDuration = time.Duration(resp.AcquisitionLockTimeoutMillis) * time.Millisecond
-		s.keepsLocks = false
-		resp.UnknownTags.Each(func(tag uint32, _ []byte) { s.keepsLocks = s.keepsLocks || tag == wire.KeepLocksTag })
+		s.keepsLocks = hasTag(&resp.UnknownTags, wire.KeepLocksTag)
 	}
 	return resp, kerr.ErrorForCode(resp.ErrorCode)
+}
+
+func hasTag(tags *kmsg.Tags, wanted uint32) (isFound bool) {
+	tags.Each(func(tag uint32, _ []byte) { isFound = isFound || tag == wanted })
+	return isFound
 }
 
 // addPartition returns the new entry. The partitions of a topic must be added one after the other.

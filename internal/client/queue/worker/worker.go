@@ -17,6 +17,7 @@
 package worker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,7 +25,6 @@ import (
 	"maps"
 	"net/http"
 	"os"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -81,7 +81,7 @@ type Result struct {
 // Run works on the queue until ctx ends, a limit is reached, or an error occurs that would affect every
 // record. It then waits for the running commands. The result is also valid with an error.
 func Run(ctx context.Context, o Options) (Result, error) {
-	w := &worker{Options: o, http: newHTTPClient(o.Concurrency)}
+	w := &worker{Options: o, http: newHTTPClient(o.Concurrency), requests: make(chan struct{}, o.Concurrency)}
 	defer w.http.CloseIdleConnections()
 	w.mu.warned = map[string]time.Time{}
 	w.mu.postponed = map[recordID]bool{}
@@ -101,6 +101,7 @@ func Run(ctx context.Context, o Options) (Result, error) {
 	interrupted, interrupt := context.WithCancel(ctx)
 	defer interrupt()
 	w.interrupted = interrupted
+	w.interrupt = interrupt
 	graceOver, endGrace := context.WithCancel(context.Background())
 	defer endGrace()
 	w.graceOver = graceOver
@@ -113,57 +114,65 @@ func Run(ctx context.Context, o Options) (Result, error) {
 	// refuse to reset or delete the group.
 	member, err := w.join()
 	if err != nil {
-		return Result{}, firstUnlessCanceled([]error{err})
+		return Result{}, unlessCanceled(err)
 	}
 	defer w.leave(member)
 
-	tasks := slices.Repeat([]func() error{w.runCommands}, o.Concurrency)
-	tasks = append(tasks, func() error { return w.watchMembership(member) })
-	errs := make([]error, len(tasks))
-	var running sync.WaitGroup
-	for i, task := range tasks {
-		running.Go(func() {
-			errs[i] = task()
-			if errs[i] != nil {
-				interrupt()
-			}
-		})
+	for range o.Concurrency {
+		w.start(w.runCommands)
 	}
+	w.start(func() error { return w.watchMembership(member) })
 	if o.Idle > 0 {
-		running.Go(func() { w.stopWhenIdle(admin.NewClient(member)) })
+		w.tasks.Go(func() { w.stopWhenIdle(admin.NewClient(member)) })
 	}
-	running.Wait()
-	return w.mu.result, firstUnlessCanceled(errs)
+	w.tasks.Wait()
+	return w.mu.result, w.mu.failure
 }
 
-// firstUnlessCanceled returns one error, because the runners usually fail for the same reason. A
-// cancellation is the normal way to stop, and no error.
-func firstUnlessCanceled(errs []error) error {
-	for _, err := range errs {
-		if err != nil && !errors.Is(err, context.Canceled) {
-			return err
+// start runs a task whose failure interrupts the worker. Only the first error is kept, because the runners
+// usually fail for the same reason.
+func (w *worker) start(task func() error) {
+	w.tasks.Go(func() {
+		if err := task(); err != nil {
+			w.mu.Lock()
+			w.mu.failure = cmp.Or(w.mu.failure, unlessCanceled(err))
+			w.mu.Unlock()
+			w.interrupt()
 		}
+	})
+}
+
+// unlessCanceled returns nil for a cancellation, which is the normal way to stop.
+func unlessCanceled(err error) error {
+	if errors.Is(err, context.Canceled) {
+		return nil
 	}
-	return nil
+	return err
 }
 
 // worker is the state that the runners share.
 type worker struct {
 	Options
 	interrupted context.Context    // ends with a signal or a fatal error; the grace period then begins
+	interrupt   context.CancelFunc // ends interrupted
 	graceOver   context.Context    // ends with the grace period
 	polling     context.Context    // ends when the runners are to take no more records
 	stop        context.CancelFunc // ends polling
 	joining     context.Context    // ends once the coordinator has answered
 	markJoined  context.CancelFunc // ends joining
 
+	tasks         sync.WaitGroup
 	http          *http.Client
+	requests      chan struct{} // has an element for each that is running
 	health        health
 	isLimitDenied atomic.Bool // the user may not read the limit of attempts
 
 	mu struct {
 		sync.Mutex
 		result     Result
+		failure    error
+		kept       int                  // records that wait with their locks; see keep
+		spares     int                  // runners that were started for those
 		reserved   int64                // deliveries that count towards Max, or that runners are fetching or working on
 		finished   int64                // deliveries that count towards Max
 		running    int                  // commands that have begun and not ended
@@ -178,7 +187,7 @@ type worker struct {
 func (w *worker) reserve() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.Max > 0 && w.mu.reserved == w.Max {
+	if w.Max > 0 && w.mu.reserved >= w.Max {
 		return false
 	}
 	w.mu.reserved++
