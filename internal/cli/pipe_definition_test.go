@@ -5,6 +5,20 @@ import (
 	"testing"
 )
 
+func TestPipeNameKeepsItsRoutes(t *testing.T) {
+	s := pipeShell(t, "in", "a", "b", "a-1")
+	s.mustRun("1\n", "produce", "in")
+	expect := func(code int, want string, flags ...string) {
+		t.Helper()
+		s.expectPipe(code, want, append([]string{"p", "--topics", "in"}, flags...)...)
+	}
+	expect(exitOK, "written=1", "--to", `if .value > 0 then "a" else "a-\(.value)" end`)
+	expect(exitOK, "written=0", "--to", `if .value > 5 then "a" elif .key then "b" else "a-" + .value end`)
+	const refusal = `belongs to a pipe that writes to a, a-\(.value), b`
+	expect(exitFailed, refusal, "--to", `if .value > 5 then "a" elif .key then "b" else "a-\(.key)" end`)
+	expect(exitFailed, refusal, "--map", `.topic = "b"`)
+}
+
 func TestPipeNameKeepsItsDefinition(t *testing.T) {
 	s := pipeShell(t, "in", "more", "out", "other")
 	s.mustRun("0\n1\n2\n3\n4\n5\n6\n7\n", "produce", "in")

@@ -16,7 +16,9 @@ func TestPipeKeepsTablesRight(t *testing.T) {
 		{"key":"b","value":{"to":"eu","ok":false},"headers":{"user":"bob"}}
 		{"key":"a","value":null,"headers":{"user":"ann"}}`, "produce", "in", "--json")
 	s.expectPipe(exitFailed, "choose a --mode", "p", "--topics", "in", "--to", "eu", "--filter", ".value.ok")
-	s.expectPipe(exitFailed, "choose a --mode", "p", "--topics", "in", "--to", "eu", "--map", "select(.value.ok)")
+	for _, edit := range []string{"select(.value.ok)", ".value = (.value | select(.ok))", ".value.x = (.value.no | values)"} {
+		s.expectPipe(exitFailed, "choose a --mode", "drop", "--topics", "in", "--to", "eu", "--map", edit)
+	}
 	s.expectPipe(exitOK, "written=4", "log", "--topics", "in", "--to", "log", "--filter", ".value.ok")
 
 	route := []string{"p", "--topics", "in", "--to", ".value.to", "--filter", ".value.ok", "--map", ".value |= .to | .key |= ascii_upcase"}

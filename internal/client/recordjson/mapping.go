@@ -32,6 +32,7 @@ type Mapping struct {
 	wanted                       []wantedMember
 	editReadsValue, readsFormats bool
 
+	routes     []Route
 	jsonUse    jsonUse
 	errorTexts []string // the constants that edit raises
 

@@ -81,6 +81,7 @@ func (m *Mapping) compileEdit(query *gojq.Query, secrets Secrets) error {
 	}
 	m.masks = compileMasks(query)
 	m.mayDrop = mayDrop(query)
+	m.routes = findRoutes(query)
 	m.mayChooseTopic = m.MayRoute() && strings.Contains(query.String(), "topic")
 	m.replacesValue = replacesValue(query)
 	m.jsonUse = jsonUseOf(query)

@@ -54,16 +54,25 @@ func (n *need) isOnly(name string) bool {
 	return !n.isWhole && len(n.members) == 1 && n.members[name] != nil
 }
 
-// mayDrop reports whether an edit selects records.
+// mayDrop reports whether an edit plainly selects records. Almost any part of jq can have no result, so the
+// caller must also watch for that.
 func mayDrop(edit *gojq.Query) bool {
 	selects := func(q *gojq.Query) bool { return callsAny(q, "select", "empty") }
 	isFound := false
 	visitSteps(edit, func(step *gojq.Query) {
+		if isAssignment(step.Op) && step.Op != gojq.OpModify { // it has a result for each of its right side
+			isFound = isFound || endsWithSelection(step.Right)
+		}
 		isChange := isAssignment(step.Op) || isCallOf(step, "del")
 		isBranch := step.Term != nil && step.Term.If != nil // its branches are steps too
 		isFound = isFound || (!isChange && !isBranch && containsQuery(step, selects))
 	})
 	return isFound
+}
+
+func endsWithSelection(q *gojq.Query) bool {
+	steps := pipelineOf(q)
+	return callsAny(steps[len(steps)-1], "select", "empty")
 }
 
 // Deletion returns the tombstone for a result of NewKeyMapping, as the arguments of MappedEncoder.Encode. No

@@ -65,5 +65,5 @@ func findCircle(pipes map[string]definition, first string) []string {
 
 func (d definition) feeds(next definition) bool {
 	isInput := func(topic string) bool { return next.TopicIDs[topic] != "" }
-	return isInput(d.To) || slices.ContainsFunc(d.Destinations, isInput)
+	return slices.ContainsFunc(d.topics(), isInput)
 }

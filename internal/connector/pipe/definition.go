@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/recordjson"
 	"github.com/moldau/moldau/internal/connector"
 	"github.com/moldau/moldau/internal/kit/humanize"
 )
@@ -21,6 +22,8 @@ type definition struct {
 	To           string   `json:"to"`           // empty if an expression chooses the topic
 	Context      string   `json:"context"`      // of the destination; empty for the source cluster
 	Destinations []string `json:"destinations"` // that an expression may choose, if they are listed
+	// Routes are what the expressions can choose, unless Destinations says so.
+	Routes []recordjson.Route `json:"routes"`
 	// From and Until are as they were typed, because a position such as "end" moves.
 	From  string `json:"from"`
 	Until string `json:"until"`
@@ -42,13 +45,18 @@ func decodeDefinition(stored []byte) (d definition, ok bool) {
 	return d, isKnown && json.Unmarshal(text, &d) == nil
 }
 
-func (d definition) destination() string {
-	to := "topics that an expression or the source names"
-	if len(d.Destinations) > 0 {
-		to = strings.Join(d.Destinations, ", ")
-	} else if d.To != "" {
-		to = d.To
+// topics returns the destinations, of which some may have a computed part.
+func (d definition) topics() []string {
+	topics := append([]string{d.To}, d.Destinations...)
+	for _, route := range d.Routes {
+		topics = append(topics, string(route))
 	}
+	slices.Sort(topics)
+	return slices.DeleteFunc(slices.Compact(topics), func(topic string) bool { return topic == "" })
+}
+
+func (d definition) destination() string {
+	to := cmp.Or(strings.Join(d.topics(), ", "), "topics that an expression or the source names")
 	if d.Context != "" {
 		to += " in the context " + d.Context
 	}
@@ -77,6 +85,9 @@ func (p *Pipe) currentDefinition(ctx context.Context, cl *admin.Client) (definit
 		From:         o.FromText,
 		Until:        o.UntilText,
 		TopicIDs:     map[string]string{},
+	}
+	if len(o.Destinations) == 0 {
+		d.Routes = o.Mapping.Routes()
 	}
 	metadata, err := cl.Kadm.BrokerMetadata(ctx)
 	if err != nil {
@@ -138,12 +149,13 @@ func (p *Pipe) checkSources(stored, current definition, s starts) error {
 	return nil
 }
 
-// checkDestination allows more Destinations, because a record for an unlisted one fails until it is added. One
-// that is dropped would keep its rows for ever.
+// checkDestination allows an expression to choose further topics. One that is dropped would keep its rows for
+// ever, or belongs to another pipe.
 func (p *Pipe) checkDestination(stored definition) error {
 	o := &p.options
-	isDropped := func(topic string) bool { return topic != o.To && !slices.Contains(o.Destinations, topic) }
-	if stored.To == o.To && stored.Context == o.TargetName && !slices.ContainsFunc(stored.Destinations, isDropped) {
+	current := definition{To: o.To, Destinations: o.Destinations, Routes: o.Mapping.Routes()}.topics()
+	isDropped := func(topic string) bool { return !slices.Contains(current, topic) }
+	if stored.To == o.To && stored.Context == o.TargetName && !slices.ContainsFunc(stored.topics(), isDropped) {
 		return nil
 	}
 	hint := "give this pipe another name; to continue at the same offsets instead, stop the other and run: " +

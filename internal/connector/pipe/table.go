@@ -36,11 +36,8 @@ type modeNeed struct {
 	undescribed string
 }
 
-func (p *Pipe) findModeNeed(ctx context.Context, cl *admin.Client) (need modeNeed, err error) {
-	if p.options.Mode != "" || !p.options.Mapping.MaySelect() {
-		return need, nil
-	}
-	topics, err := cl.TopicMetadata(kadm.WithAuthorizedOps(ctx), p.options.Topics...)
+func (o *Options) findModeNeed(ctx context.Context, cl *admin.Client) (need modeNeed, err error) {
+	topics, err := cl.TopicMetadata(kadm.WithAuthorizedOps(ctx), o.Topics...)
 	if err != nil {
 		return need, err
 	}
@@ -60,6 +57,21 @@ func (p *Pipe) findModeNeed(ctx context.Context, cl *admin.Client) (need modeNee
 		}
 	}
 	return need, nil
+}
+
+// requireMode is called once it is known that a record can have no result, or another topic than the last one
+// with its key.
+func (t *transformer) requireMode(ctx context.Context) (err error) {
+	if t.options.Mode != "" || t.isSelecting {
+		return nil
+	}
+	if t.modeNeed, err = t.options.findModeNeed(ctx, t.rejects.client); err != nil {
+		return err
+	}
+	t.isSelecting = true
+	t.outputs.needsRules = t.modeNeed.isNeeded
+	clear(t.outputs.byName) // they may lack their rules
+	return t.requireDestinations(ctx)
 }
 
 func mayDescribeConfigs(topic kadm.TopicDetail) bool {

@@ -25,8 +25,10 @@ type transformer struct {
 	outputs  *destinations
 	rejects  *destinations // in the source cluster
 	isLocal  bool          // the outputs are in the source cluster too
-	modeNeed modeNeed
 	mappings []recordjson.Mapped
+
+	isSelecting bool // see requireMode
+	modeNeed    modeNeed
 }
 
 // recordError means that one record cannot be processed, whereas others can.
@@ -56,21 +58,29 @@ func (p *Pipe) newTransformer(ctx context.Context, c clusters) (*transformer, er
 	if !t.isLocal {
 		t.outputs.schemas = o.Target.Schemas(ctx)
 	}
-	var err error
-	if t.modeNeed, err = p.findModeNeed(ctx, c.source); err != nil {
+	if o.Mapping.MaySelect() {
+		if err := t.requireMode(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if err := t.requireDestinations(ctx); err != nil {
 		return nil, err
 	}
-	t.outputs.needsRules = t.modeNeed.isNeeded
+	return t, t.requireTopic(ctx, t.rejects, o.Rejects)
+}
+
+func (t *transformer) requireDestinations(ctx context.Context) error {
+	o := t.options
 	known := append([]string{o.To}, o.Destinations...)
 	if o.To == "" && !o.Mapping.MayRoute() {
 		known = o.Topics
 	}
 	for _, topic := range known {
 		if err := t.requireTopic(ctx, t.outputs, topic); err != nil {
-			return nil, err
+			return err
 		}
 	}
-	return t, t.requireTopic(ctx, t.rejects, o.Rejects)
+	return nil
 }
 
 // requireTopic accepts the empty name.
@@ -120,6 +130,11 @@ func (t *transformer) appendResults(
 	if !isTable || in.Source.Value != nil {
 		if t.mappings, err = t.options.Mapping.Apply(ctx, t.mappings, in); err != nil {
 			return nil, classify(ctx, err)
+		}
+	}
+	if len(t.mappings) == 0 {
+		if err := t.requireMode(ctx); err != nil {
+			return nil, err
 		}
 	}
 	for i := range t.mappings {
