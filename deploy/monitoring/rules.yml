@@ -506,6 +506,27 @@ groups:
         annotations:
           summary: "The pipe {{ $labels.connector }} has rejected records of {{ $labels.topic }}"
           runbook: docs/operate/runbook.md#moldaupiperejects
+      - alert: MoldauHookStopped
+        expr: |
+          max by (connector) (max_over_time(moldau_hook_active[7d]))
+          unless min by (connector) (moldau_hook_running) == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The hook {{ $labels.connector }} cannot store webhooks"
+          runbook: docs/operate/runbook.md#moldauhookstopped
+      - alert: MoldauHookRefusals
+        # Anybody can send a wrong signature, so those count only while nothing is stored.
+        expr: |
+          sum by (connector) (increase(moldau_hook_requests_total{outcome="invalid"}[1h])) > 0
+          or (
+            sum by (connector) (increase(moldau_hook_requests_total{outcome=~"refused|unreadable"}[1h])) > 2
+            unless sum by (connector) (increase(moldau_hook_requests_total{outcome="stored"}[1h])) > 0
+          )
+        labels: {severity: warning}
+        annotations:
+          summary: "The hook {{ $labels.connector }} refuses requests that seem to come from its sender"
+          runbook: docs/operate/runbook.md#moldauhookrefusals
       - alert: MoldauQueueEndpointFailing
         # A worker that is only held to a rate still delivers.
         expr: |

@@ -15,6 +15,7 @@ import (
 	"github.com/moldau/moldau/internal/cli/command"
 	"github.com/moldau/moldau/internal/cli/connector"
 	"github.com/moldau/moldau/internal/cli/group"
+	"github.com/moldau/moldau/internal/cli/hook"
 	"github.com/moldau/moldau/internal/cli/mirror"
 	"github.com/moldau/moldau/internal/cli/pg"
 	"github.com/moldau/moldau/internal/cli/pipe"
@@ -56,6 +57,7 @@ func newRoot(c *command.CLI) *cobra.Command {
 		mirror.New(c),
 		cluster.NewClients(c),
 		group.NewStreams(c),
+		hook.New(c),
 		pipe.New(c),
 		pg.New(c),
 		connector.NewIceberg(c),

@@ -256,16 +256,16 @@ func Nearest(scope Scope, name string) string {
 	best := ""
 	bestDistance := max(2, len(name)/4) + 1 // a close key is at most two edits, or a quarter of name, away
 	for _, k := range tables[scope].listed {
-		if d := editDistance(name, k.Name, bestDistance); d < bestDistance {
+		if d := EditDistance(name, k.Name, bestDistance); d < bestDistance {
 			best, bestDistance = k.Name, d
 		}
 	}
 	return best
 }
 
-// editDistance returns the number of insertions, deletions, substitutions and adjacent
+// EditDistance returns the number of insertions, deletions, substitutions and adjacent
 // transpositions that turn a into b, capped at limit.
-func editDistance(a, b string, limit int) int {
+func EditDistance(a, b string, limit int) int {
 	if diff := len(a) - len(b); diff >= limit || -diff >= limit {
 		return limit
 	}

@@ -249,8 +249,8 @@ func TestEditDistance(t *testing.T) {
 		{"kitten", "sitting", 3},
 		{"a", "bcdefghijkl", 9},
 	} {
-		if got := editDistance(c.a, c.b, 9); got != c.want {
-			t.Errorf("editDistance(%q, %q) = %d; want %d", c.a, c.b, got, c.want)
+		if got := EditDistance(c.a, c.b, 9); got != c.want {
+			t.Errorf("EditDistance(%q, %q) = %d; want %d", c.a, c.b, got, c.want)
 		}
 	}
 }

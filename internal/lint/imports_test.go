@@ -206,6 +206,12 @@ var importRules = []importRule{
 		reason:         "a connector is a Kafka client in a process of its own",
 	},
 	{
+		layer:          "internal/connector/hook",
+		mayImport:      upToClient + " internal/connector$ internal/node/listener/prelogin",
+		testsMayImport: anywhere,
+		reason:         "a hook is a connector whose port has the same limits as those of a broker before a login",
+	},
+	{
 		layer: "internal/cli",
 		mayImport: upToClient + " examples/pageviews internal/connector internal/node/broker internal/store " +
 			"internal/tools internal/web streams",

@@ -18,25 +18,32 @@ import (
 // NamePattern matches the names that can be part of the name of a replication slot or a namespace.
 var NamePattern = regexp.MustCompile(`^[a-z][a-z0-9_]{0,39}$`)
 
+// CheckName returns a usage error for a name that a connector of the system cannot have.
+func CheckName(system admin.ConnectorSystem, name string) error {
+	checked := name
+	if system != admin.Postgres && system != admin.Iceberg { // it is only part of the names of groups
+		checked = strings.ReplaceAll(name, "-", "_")
+	}
+	if !NamePattern.MatchString(checked) {
+		return command.Usagef("invalid name %q; use a lowercase letter and up to 39 more, digits or _", name)
+	}
+	return nil
+}
+
+// NewLog returns a logger for standard error, in the format of --output.
+func NewLog(c *command.CLI) *slog.Logger { return command.NewLogger(c.Stderr, c.Output, "info") }
+
 // NewRunner checks the name and the connection flags without connecting. The runner logs to
 // standard error.
 func NewRunner(
 	c *command.CLI, system admin.ConnectorSystem, kind admin.ConnectorKind, name string,
 ) (*connector.Runner, error) {
-	checked := name
-	if system == admin.Pipes { // its name is only part of those of groups
-		checked = strings.ReplaceAll(name, "-", "_")
-	}
-	if !NamePattern.MatchString(checked) {
-		return nil, command.Usagef("invalid name %q; use a lowercase letter and up to 39 more, digits or _", name)
+	if err := CheckName(system, name); err != nil {
+		return nil, err
 	}
 	// target resolves the addresses and credentials of the brokers, and fails if they are invalid.
 	if _, err := c.Target(); err != nil {
 		return nil, err
-	}
-	var handler slog.Handler = slog.NewTextHandler(c.Stderr, nil)
-	if c.Output == "json" {
-		handler = slog.NewJSONHandler(c.Stderr, nil)
 	}
 	connect := func(ctx context.Context, opts ...kgo.Opt) (*kgo.Client, error) {
 		identity := kgo.ClientID(system.ID(kind, name))
@@ -52,6 +59,6 @@ func NewRunner(
 		Name:        name,
 		IsPermanent: connector.IsPermanent,
 		Kafka:       connect,
-		Log:         slog.New(handler).With(string(kind), name),
+		Log:         NewLog(c).With(string(kind), name),
 	}, nil
 }

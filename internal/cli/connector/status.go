@@ -120,8 +120,11 @@ func writeConnector(w io.Writer, s admin.ConnectorStatus, now time.Time) {
 			[]string{t.Table, t.Topic, t.State, count, command.FormatOptional(t.Lag), command.OrDash(note)})
 	}
 	headings := []string{"TABLE", "TOPIC", "STATE", "ROWS", "LAG", "NOTE"}
-	if s.Kind == admin.ConnectorPipe {
+	switch s.Kind {
+	case admin.ConnectorPipe, admin.ConnectorDelivery:
 		headings = []string{"TO", "FROM", "DELIVERY", "WRITTEN", "LAG", "NOTE"}
+	case admin.ConnectorHook:
+		headings = []string{"PATH", "TO", "VERIFY", "STORED", "LAG", "NOTE"}
 	}
 	if len(rows) > 0 {
 		command.WriteTable(w, headings, rows)

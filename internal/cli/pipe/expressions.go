@@ -1,7 +1,6 @@
 package pipe
 
 import (
-	"bytes"
 	"regexp"
 	"strings"
 
@@ -75,19 +74,15 @@ func readSecrets(env command.Environ, files, variables []string) (recordjson.Sec
 		if secrets[name] != nil {
 			return nil, command.Usagef("the secret %s is given twice", name)
 		}
-		secret := []byte(env.Get(source))
+		secret := command.Secret{Variable: source}
 		if i < len(files) {
-			content, err := command.ReadLimited(source)
-			if err != nil {
-				return nil, command.Usagef("the secret %s: %v", name, err)
-			}
-			secret = []byte(config.DecodeByteOrderMark(content))
+			secret = command.Secret{File: source}
 		}
-		// An editor or a shell may add a line break, which would change every pseudonym.
-		secrets[name] = bytes.TrimRight(secret, "\r\n")
-		if len(secrets[name]) == 0 {
-			return nil, command.Usagef("the secret %s is empty, or its variable is not set", name)
+		text, err := secret.Read(env)
+		if err != nil {
+			return nil, command.Usagef("the secret %s: %v", name, err)
 		}
+		secrets[name] = []byte(text)
 	}
 	return secrets, nil
 }

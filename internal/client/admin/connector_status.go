@@ -24,6 +24,8 @@ const (
 	Postgres ConnectorSystem = connectorname.Postgres
 	Iceberg  ConnectorSystem = connectorname.Iceberg
 	Pipes    ConnectorSystem = connectorname.Pipe // from topics to topics
+	Hooks ConnectorSystem = connectorname.Hook // from webhooks to topics
+	Deliveries ConnectorSystem = connectorname.Delivery // from queues to HTTP endpoints, in `moldau run`
 )
 
 // StatusTopic returns the compacted topic with one partition to which the active process of each
@@ -44,6 +46,8 @@ const (
 	ConnectorSource ConnectorKind = connectorname.Source
 	ConnectorSink   ConnectorKind = connectorname.Sink
 	ConnectorPipe   ConnectorKind = connectorname.Pipe
+	ConnectorHook ConnectorKind = connectorname.Hook
+	ConnectorDelivery ConnectorKind = connectorname.Delivery
 )
 
 // ConnectorState says what a connector is doing.
@@ -188,7 +192,8 @@ func (s *ConnectorStatus) forgetOldFigures() {
 			t.Lag = nil
 			t.SecondsLeft = 0
 		}
-		seemsToWork := s.Kind != ConnectorPipe && t.Error == "" && t.State != TableOutdated
+		isDatabase := s.Kind == ConnectorSource || s.Kind == ConnectorSink
+		seemsToWork := isDatabase && t.Error == "" && t.State != TableOutdated
 		if seemsToWork && (hasExited || s.State == ConnectorRetrying) {
 			t.State = "unknown"
 		}

@@ -2,13 +2,18 @@
 // The connectors, the tools that must not damage them, and mirrors have to agree on these.
 package connectorname
 
-import "strings"
+import (
+"slices"
+"strings"
+)
 
 // The systems that connectors read or write. Each is also the name of a command.
 const (
 	Postgres = "pg"
 	Iceberg  = "iceberg"
 	Pipe     = "pipe" // also stands for the direction, because a pipe both reads and writes topics
+	Hook = "hook" // likewise
+	Delivery = "delivery" // likewise
 )
 
 // The directions in which a connector works.
@@ -28,14 +33,15 @@ func StatusTopic(system string) string { return "_moldau_" + system + "_status" 
 
 // IsStatusTopic reports whether topic is the StatusTopic of any system.
 func IsStatusTopic(topic string) bool {
-	return topic == StatusTopic(Postgres) || topic == StatusTopic(Iceberg) || topic == StatusTopic(Pipe)
+	systems := []string{Postgres, Iceberg, Pipe, Hook, Delivery}
+	return slices.ContainsFunc(systems, func(system string) bool { return topic == StatusTopic(system) })
 }
 
 // ID returns a name that is unique in the cluster, such as moldau-pg-sink-reports. A sink shows its lag
 // in the group of that name.
 func ID(system, direction, name string) string {
-	if system == Pipe {
-		return "moldau-pipe-" + name
+	if system == direction {
+		return "moldau-" + system + "-" + name
 	}
 	return "moldau-" + system + "-" + direction + "-" + name
 }
@@ -59,7 +65,10 @@ func ParsePositionTopic(topic string) (source string, ok bool) {
 // ParseGroup returns the name of the connector that uses a group, and false for any other group.
 func ParseGroup(group string) (name string, ok bool) {
 	id := strings.TrimSuffix(strings.TrimSuffix(group, copiesSuffix), finishedSuffix)
-	prefixes := []string{ID(Postgres, Source, ""), ID(Postgres, Sink, ""), ID(Iceberg, Sink, ""), ID(Pipe, Pipe, "")}
+	prefixes := []string{
+ID(Postgres, Source, ""), ID(Postgres, Sink, ""), ID(Iceberg, Sink, ""),
+ID(Pipe, Pipe, ""), ID(Hook, Hook, ""), ID(Delivery, Delivery, ""),
+}
 	for _, prefix := range prefixes {
 		if name, ok := strings.CutPrefix(id, prefix); ok {
 			return name, true

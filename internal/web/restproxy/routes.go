@@ -21,7 +21,11 @@ func apiPaths() map[string]methods {
 		"/openapi.json":                          {"GET": (*request).describeAPI},
 		"/topics":                                {"GET": (*request).listTopics},
 		"/topics/{topic}":                        {"GET": (*request).describeTopic, "POST": (*request).produceV2},
-		"/topics/{topic}/records":                {"GET": (*request).read, "POST": (*request).receiveWebhook},
+		"/topics/{topic}/records": {
+"GET": (*request).read,
+"POST": (*request).receiveWebhook,
+"OPTIONS": (*request).allowWebhook,
+},
 		"/topics/{topic}/partitions/{partition}": {"POST": (*request).produceV2},
 		"/topics/{topic}/partitions/{partition}/records": {"GET": (*request).read},
 		"/groups/{group}/offsets":                        {"GET": (*request).listOffsets, "POST": (*request).commit},

@@ -3,6 +3,7 @@ package restproxy
 import (
 	"context"
 	"errors"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -10,23 +11,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/client/recordjson"
+	"github.com/moldau/moldau/internal/client/webhook"
+	"github.com/moldau/moldau/internal/config"
 )
-
-const (
-	// Parsing JSON takes up to parsedCopies times its size, so expressions apply only to a body of up to
-	// parsedBytesMax.
-	parsedCopies   = 40
-	parsedBytesMax = 1 << 20
-	// webhookHeadersMax limits the names in the parameter headers.
-	webhookHeadersMax = 50
-)
-
-// A webhook says how the body and the headers of a request become a record.
-type webhook struct {
-	extractor *recordjson.Extractor // nil without expressions
-	headers   []string
-}
 
 // receiveWebhook stores any body as the value of one record, byte for byte, so that a consumer can check the
 // sender's signature.
@@ -34,7 +21,7 @@ func (rq *request) receiveWebhook() error {
 	if err := rq.authorizeWrite(); err != nil {
 		return err
 	}
-	hook, err := parseWebhook(rq.query())
+	shape, err := parseWebhook(rq.query())
 	if err != nil {
 		return err
 	}
@@ -43,10 +30,14 @@ func (rq *request) receiveWebhook() error {
 	if err != nil {
 		return err
 	}
-	source := &kgo.Record{Topic: rq.r.PathValue("topic"), Value: body, Headers: hook.selectHeaders(rq.r.Header)}
+	if answer := webhook.SlackChallenge(rq.r.Header, body); answer != nil {
+		rq.respondWithText(http.StatusOK, answer)
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(rq.ctx, operationTimeout)
 	defer cancel()
-	if err := hook.extract(ctx, rq, source); err != nil {
+	source, err := rq.shapeRecord(ctx, shape, body)
+	if err != nil {
 		return err
 	}
 	p, err := rq.newProducer(ctx)
@@ -67,79 +58,59 @@ func (rq *request) receiveWebhook() error {
 	return nil
 }
 
-func parseWebhook(q *query) (hook webhook, err error) {
+func (rq *request) allowWebhook() error {
+	if err := rq.authorizeWrite(); err != nil {
+		return err
+	}
+	rq.w.Header().Set("Allow", "GET, OPTIONS, POST")
+	webhook.AllowCloudEvents(rq.w.Header(), rq.r.Header)
+	rq.respond(http.StatusOK, struct{}{})
+	return nil
+}
+
+func parseWebhook(q *query) (webhook.Shape, error) {
 	key, timestamp := q.text("key", ""), q.text("timestamp", "")
-	for name := range strings.FieldsFuncSeq(q.text("headers", ""), func(r rune) bool { return r == ',' || r == ' ' }) {
-		if mayBeCredential(name) {
-			q.fail("the header %.100q may hold a credential, so it cannot become part of a record", name)
-		}
-		hook.headers = append(hook.headers, name)
+	headers := strings.FieldsFunc(q.text("headers", ""), func(r rune) bool { return r == ',' || r == ' ' })
+	// Senders add parameters of their own.
+	maps.DeleteFunc(q.unread, func(name string, _ []string) bool { return !isNearMiss(name) })
+	if err := q.finish(); err != nil {
+		return webhook.Shape{}, err
 	}
-	if len(hook.headers) > webhookHeadersMax {
-		q.fail("the parameter headers has more than %d names", webhookHeadersMax)
+	shape, err := webhook.NewShape(key, timestamp, headers)
+	if err != nil {
+		return shape, badRequest("%v", err)
 	}
-	if err := q.finish(); err != nil || key+timestamp == "" {
-		return hook, err
-	}
-	if hook.extractor, err = recordjson.NewExtractor(key, timestamp); err != nil {
-		return hook, badRequest("%v", err)
-	}
-	return hook, nil
+	return shape, nil
 }
 
-// mayBeCredential also covers the headers in which senders repeat a shared secret, such as X-Gitlab-Token. A
-// signature is none.
-func mayBeCredential(header string) bool {
-	name := strings.NewReplacer("-", "", "_", "").Replace(strings.ToLower(header))
-	words := []string{"auth", "cookie", "token", "secret", "passw", "credential", "jwt"}
-	// These name a record, and any other key may be a secret.
-	isKnownKey := slices.Contains([]string{"idempotencykey", "eventkey", "partitionkey"}, strings.TrimPrefix(name, "x"))
-	if !isKnownKey {
-		words = append(words, "key")
-	}
-	return slices.ContainsFunc(words, func(word string) bool { return strings.Contains(name, word) })
+// isNearMiss reports whether a parameter is probably meant to change the record.
+func isNearMiss(name string) bool {
+	name = strings.NewReplacer("-", "", "_", "", "amp;", "").Replace(strings.ToLower(name))
+	meant := []string{"key", "keyfrom", "timestamp", "timestampfrom", "headers", "partition"}
+	return slices.ContainsFunc(meant, func(own string) bool { return config.EditDistance(name, own, 2) < 2 })
 }
 
-// selectHeaders spells the names as the URL does. It adds Content-Encoding, without which nobody could read
-// the value.
-func (w *webhook) selectHeaders(all http.Header) (selected []kgo.RecordHeader) {
-	isAdded := map[string]bool{}
-	for _, name := range append(w.headers, "Content-Encoding") {
-		if canonical := http.CanonicalHeaderKey(name); !isAdded[canonical] {
-			isAdded[canonical] = true
-			for _, value := range all[canonical] {
-				selected = append(selected, kgo.RecordHeader{Key: name, Value: []byte(value)})
-			}
+func (rq *request) shapeRecord(ctx context.Context, shape webhook.Shape, body []byte) (r *kgo.Record, err error) {
+	if shape.ReadsBody() && len(body) <= webhook.ParsedBytesMax {
+		if err := rq.reserveTotal(webhook.ParsedCopies * len(body)); err != nil {
+			return nil, err
 		}
 	}
-	return selected
-}
-
-// extract sets the key and the timestamp of r.
-func (w *webhook) extract(ctx context.Context, rq *request, r *kgo.Record) error {
-	if w.extractor == nil {
-		return nil
-	}
-	if w.extractor.ReadsValue() {
-		if len(r.Value) > parsedBytesMax {
-			return errorf(codeTooLarge, "an expression can read a body of at most %d bytes", parsedBytesMax)
-		}
-		if err := rq.reserveTotal(parsedCopies * len(r.Value)); err != nil {
-			return err
-		}
-	}
-	return rq.compute(ctx, func() error {
-		err := w.extractor.Extract(ctx, r)
-		switch {
-		case errors.Is(err, recordjson.ErrNoKey):
-			return unprocessable(`%v; to store such a body without a key, add // "" to the expression`, err)
-		case err != nil:
-			return unprocessable("%v", err)
-		case !r.Timestamp.IsZero() && r.Timestamp.UnixMilli() < 0:
-			return unprocessable("the timestamp must not be before 1970")
-		}
-		return nil
+	err = rq.compute(ctx, func() error {
+		r, err = shape.Record(ctx, rq.r.Header, body)
+		return explainShapeError(err)
 	})
+	return r, err
+}
+
+func explainShapeError(err error) error {
+	switch {
+	case errors.Is(err, webhook.ErrTooLarge):
+		return errorf(codeTooLarge, "%v", err)
+	case err != nil:
+		return unprocessable("%v", err)
+	}
+	return nil
 }
 
 // adopt converts a record that needs no encoding, and chooses its partition.

@@ -22,12 +22,15 @@ func TestWebhookIsStoredAsItIsSent(t *testing.T) {
 	sender.expect(422, post("timestamp=.value.repository.id"), body, "too large for Unix milliseconds")
 	sender.expect(400, post("key=.repository.id"), body, "write .value.repository")
 	sender.expect(400, post("key="+url.QueryEscape("[range(1e9)]")), body, "cannot contain")
-	sender.expect(400, post("kye=.value.id"), body, "unknown parameter")
+	for _, name := range []string{"kye", "Key", "key-from", "header", "time_stamp"} {
+		sender.expect(400, post(name+"=.value.id"), body, "unknown parameter")
+	}
+	sender.expect(200, "OPTIONS /topics/hooks/records", "")
 	for _, name := range []string{"authorization", "Proxy-Authorization", "Cookie", "X-Gitlab-Token", "X-Api-Key"} {
 		sender.expect(400, post("headers=X-GitHub-Event,"+name), body, "credential")
 	}
 	sender.expect(413, post(""), strings.Repeat("x", 2<<20))
-	sender.expect(200, post(""), "last", `"offset":3`)
+	sender.expect(200, post("bodySHA256=00&id=1&id="), "last", `"offset":3`)
 
 	consumer, err := kgo.NewClient(append(c.kafka.Opts(), kgo.ConsumeTopics("hooks"))...)
 	must(t, err)
