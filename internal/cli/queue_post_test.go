@@ -19,8 +19,8 @@ import (
 	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
-// hook is an endpoint that answers with the status in each body, or else with 200. It answers 429 once.
-type hook struct {
+// testEndpoint is one that answers with the status in each body, or else with 200. It answers 429 once.
+type testEndpoint struct {
 	*httptest.Server
 	mu       sync.Mutex
 	requests []*http.Request
@@ -28,8 +28,8 @@ type hook struct {
 	times    []time.Time
 }
 
-func startHook(t *testing.T) *hook {
-	h := &hook{}
+func startEndpoint(t *testing.T) *testEndpoint {
+	h := &testEndpoint{}
 	h.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		h.mu.Lock()
@@ -65,7 +65,7 @@ func (s queueShell) awaitKept(name string, n int64) {
 
 func TestWorkPostsAndAcknowledgesByStatus(t *testing.T) {
 	s := newQueueShell(t, 1)
-	h := startHook(t)
+	h := startEndpoint(t)
 	s.do("queue create jobs --attempts 2 --backoff 0")
 	s.mustRun("400\n503\n201\n", "produce", "jobs")
 	r := s.run("", "queue", "work", "jobs", "--post", h.URL, "--max", "4")
@@ -99,7 +99,7 @@ func TestWorkPostsAndAcknowledgesByStatus(t *testing.T) {
 
 func TestWrongURLMakesNoDeadLetters(t *testing.T) {
 	s := newQueueShell(t, 1)
-	h := startHook(t)
+	h := startEndpoint(t)
 	s.do("queue create jobs --attempts 2")
 	s.mustRun("404\n403\n200\n", "produce", "jobs")
 	r := s.run("", "queue", "work", "jobs", "--post", h.URL, "--max", "1")
@@ -139,7 +139,7 @@ func TestWorkOutlastsAnOutage(t *testing.T) {
 
 func TestWorkPostsARecordAsText(t *testing.T) {
 	s := newQueueShell(t, 1)
-	h := startHook(t)
+	h := startEndpoint(t)
 	s.do("queue create jobs")
 	s.mustRun(`{"key":"a\r\nX-Injected: 1","value":{"n":1},"headers":{"Host":"evil","a:b\n":"\u007f"}}
 		{"key":"`+strings.Repeat("k", 5000)+`","value":7,"valueFormat":"int64"}`, "produce", "jobs", "--json")

@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/cli/command"
@@ -17,7 +19,6 @@ import (
 	"github.com/moldau/moldau/internal/client/queue/worker"
 	"github.com/moldau/moldau/internal/connector"
 	"github.com/moldau/moldau/internal/kit/humanize"
-	"github.com/moldau/moldau/internal/kit/metric"
 )
 
 // exitDataError is EX_DATAERR of sysexits.h.
@@ -33,11 +34,9 @@ const postTimeout = time.Minute
 const describeTimeout = 5 * time.Second
 
 func newQueueWork(c *command.CLI) *cobra.Command {
-	var options worker.Options
-	var timeout time.Duration
-	var address, metricsAddress string
-	var headers []string
-	var decodes bool
+	var f WorkFlags
+	var metricsAddress string
+	options := &f.options
 	cmd := &cobra.Command{
 		Use:   "work NAME [-- COMMAND [ARG...]]",
 		Short: "Run a command or post to a URL for each record of a queue",
@@ -61,61 +60,102 @@ On SIGINT or SIGTERM, work takes no more records and lets the running commands f
 		Example: `  moldau queue work emails -- ./send-email
   moldau queue work thumbnails --concurrency 8 --command-timeout 2m -- python3 resize.py
   moldau queue work to-crm --post https://crm.example/hook --decode -H @headers.txt
+  moldau queue work partner --post 'https://partner.example/orders/\(.key.id)' --method PUT --rate 100/m
   moldau queue work emails --idle 5s -- cat`,
 		Args:              command.ArgsBetween(1, command.UnlimitedArgs),
 		ValidArgsFunction: completeQueues(c),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			switch isPost := cmd.Flags().Changed("post"); {
+			switch isPost := f.endpoint.hasAddress(); {
 			case isPost && len(args) == 1:
-				if options.Post, err = parseEndpoint(address, headers); err != nil {
+				if options.Post, err = f.endpoint.parse(c.Env); err != nil {
 					return err
 				}
-			case isPost || len(headers) > 0 || cmd.ArgsLenAtDash() != 1 || len(args) == 1:
-				return command.Usagef("expected NAME -- COMMAND [ARG...], or NAME --post URL [-H HEADER]")
-			}
-			if decodes {
-				options.Schemas = c.Schemas
+			case f.hasEndpointFlag() || cmd.ArgsLenAtDash() != 1 || len(args) == 1:
+				return command.Usagef("expected NAME -- COMMAND [ARG...], or NAME --post URL [FLAG...]")
 			}
 			if metricsAddress != "" {
-				options.ServeMetrics = metricsServer(c, metricsAddress)
+				options.Watch = metricsServer(c, metricsAddress)
 			}
-			options.Queue = args[0]
 			options.Command = args[1:]
-			options.Timeout = ifGiven(cmd, "command-timeout", timeout)
-			if options.Post != nil && options.Timeout == nil {
-				options.Timeout = new(postTimeout)
-			}
-			if err := checkWorkFlags(cmd, options); err != nil {
+			if err := cmp.Or(f.check(), checkWorkFlags(cmd, *options)); err != nil {
 				return err
 			}
-			return work(cmd.Context(), c, options)
+			f.complete(c, args[0])
+			return work(cmd.Context(), c, *options)
 		},
 	}
 	flags := cmd.Flags()
 	flags.SortFlags = false
-	flags.StringVar(&address, "post", "",
-		"post each record to this URL, or to that in @FILE, instead of running a command")
-	flags.StringArrayVarP(&headers, "header", "H", nil, "header for --post as 'Name: value', or @FILE (repeatable)")
-	flags.BoolVarP(&decodes, "decode", "d", false, "decode keys and values, such as Avro to JSON")
-	flags.IntVarP(&options.Concurrency, "concurrency", "j", 1, "number of commands that run at once")
-	flags.DurationVar(&timeout, "command-timeout", 0,
-		"stop a command after this time, and release its record; 0 for no limit "+
-			"(default: the queue's lock duration, or 1m with --post)")
+	f.Add(flags)
 	flags.IntSliceVar(&options.RejectStatuses, "reject-status", []int{exitDataError},
 		"exit statuses that make the record a dead letter at once")
-	flags.DurationVar(&options.Grace, "grace", 25*time.Second,
-		"time that running commands have to finish after a signal")
 	flags.Int64Var(&options.Max, "max", 0,
 		"exit after this many deliveries, not counting postponed ones (default: no limit)")
 	flags.DurationVar(&options.Idle, "idle", 0, "exit once no record has been ready for this long (default: never)")
-	flags.StringSliceVar(&options.Topics, "topic", nil, "topics to consume (default: those of the queue)")
 	flags.StringVar(&metricsAddress, "metrics-address", "", "host:port on which to serve /metrics (default: none)")
 	return cmd
 }
 
-func metricsServer(c *command.CLI, address string) func(func(*metric.Writer)) (func(), error) {
-	return func(write func(*metric.Writer)) (stop func(), err error) {
-		url, stop, err := connector.ServeMetrics(address, write)
+// WorkFlags are the flags of a worker that runs until it is interrupted.
+type WorkFlags struct {
+	options  worker.Options
+	endpoint endpointFlags
+	timeout  time.Duration
+	decodes  bool
+
+	set, endpointSet *pflag.FlagSet
+}
+
+// Add defines the flags.
+func (f *WorkFlags) Add(set *pflag.FlagSet) {
+	f.set = set
+	f.endpointSet = pflag.NewFlagSet("", pflag.ContinueOnError)
+	f.endpointSet.SortFlags = false
+	f.endpoint.add(f.endpointSet)
+	set.AddFlagSet(f.endpointSet)
+	set.BoolVarP(&f.decodes, "decode", "d", false, "decode keys and values, such as Avro to JSON")
+	set.IntVarP(&f.options.Concurrency, "concurrency", "j", 1, "number of commands or requests that run at once")
+	set.DurationVar(&f.timeout, "command-timeout", 0,
+		"stop a command after this time, and release its record; 0 for no limit "+
+			"(default: the queue's lock duration, or 1m with --post)")
+	set.DurationVar(&f.options.Grace, "grace", 25*time.Second,
+		"time that running commands have to finish after a signal")
+	set.StringSliceVar(&f.options.Topics, "topic", nil, "topics to consume (default: those of the queue)")
+}
+
+func (f *WorkFlags) hasEndpointFlag() (isFound bool) {
+	f.endpointSet.VisitAll(func(flag *pflag.Flag) { isFound = isFound || flag.Changed })
+	return isFound
+}
+
+func (f *WorkFlags) check() error {
+	switch o := &f.options; {
+	case o.Concurrency < 1 || o.Concurrency > concurrencyMax:
+		return command.Usagef("--concurrency must be between 1 and %d", concurrencyMax)
+	case min(o.Grace, o.Idle, f.timeout) < 0:
+		return command.Usagef("--command-timeout, --grace and --idle must not be negative")
+	}
+	return nil
+}
+
+// complete sets the options that follow from the flags and from Post.
+func (f *WorkFlags) complete(c *command.CLI, name string) {
+	o := &f.options
+	o.Queue = name
+	if f.decodes {
+		o.Schemas = c.Schemas
+	}
+	switch {
+	case f.set.Changed("command-timeout"):
+		o.Timeout = &f.timeout
+	case o.Post != nil:
+		o.Timeout = new(postTimeout)
+	}
+}
+
+func metricsServer(c *command.CLI, address string) func(worker.Monitor) (func(), error) {
+	return func(m worker.Monitor) (stop func(), err error) {
+		url, stop, err := connector.ServeMetrics(address, m.WriteMetrics)
 		if err == nil {
 			fmt.Fprintln(c.Stderr, "moldau: serving metrics at", url)
 		}
@@ -125,14 +165,10 @@ func metricsServer(c *command.CLI, address string) func(func(*metric.Writer)) (f
 
 func checkWorkFlags(cmd *cobra.Command, o worker.Options) error {
 	switch {
-	case o.Concurrency < 1 || o.Concurrency > concurrencyMax:
-		return command.Usagef("--concurrency must be between 1 and %d", concurrencyMax)
 	case o.Post != nil && cmd.Flags().Changed("reject-status"):
 		return command.Usagef("--reject-status applies only to a command")
 	case cmd.Flags().Changed("max") && o.Max < 1:
 		return command.Usagef("--max must be at least 1")
-	case min(o.Grace, o.Idle) < 0, o.Timeout != nil && *o.Timeout < 0:
-		return command.Usagef("--command-timeout, --grace and --idle must not be negative")
 	}
 	for _, status := range o.RejectStatuses {
 		if status < 1 || status > 255 || worker.CannotRun(status) {

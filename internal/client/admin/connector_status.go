@@ -21,10 +21,10 @@ type ConnectorSystem string
 
 // The systems.
 const (
-	Postgres ConnectorSystem = connectorname.Postgres
-	Iceberg  ConnectorSystem = connectorname.Iceberg
-	Pipes    ConnectorSystem = connectorname.Pipe // from topics to topics
-	Hooks ConnectorSystem = connectorname.Hook // from webhooks to topics
+	Postgres   ConnectorSystem = connectorname.Postgres
+	Iceberg    ConnectorSystem = connectorname.Iceberg
+	Pipes      ConnectorSystem = connectorname.Pipe     // from topics to topics
+	Hooks      ConnectorSystem = connectorname.Hook     // from webhooks to topics
 	Deliveries ConnectorSystem = connectorname.Delivery // from queues to HTTP endpoints, in `moldau run`
 )
 
@@ -43,10 +43,10 @@ type ConnectorKind string
 
 // The kinds of connectors.
 const (
-	ConnectorSource ConnectorKind = connectorname.Source
-	ConnectorSink   ConnectorKind = connectorname.Sink
-	ConnectorPipe   ConnectorKind = connectorname.Pipe
-	ConnectorHook ConnectorKind = connectorname.Hook
+	ConnectorSource   ConnectorKind = connectorname.Source
+	ConnectorSink     ConnectorKind = connectorname.Sink
+	ConnectorPipe     ConnectorKind = connectorname.Pipe
+	ConnectorHook     ConnectorKind = connectorname.Hook
 	ConnectorDelivery ConnectorKind = connectorname.Delivery
 )
 

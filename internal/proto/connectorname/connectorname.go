@@ -3,16 +3,16 @@
 package connectorname
 
 import (
-"slices"
-"strings"
+	"slices"
+	"strings"
 )
 
 // The systems that connectors read or write. Each is also the name of a command.
 const (
 	Postgres = "pg"
 	Iceberg  = "iceberg"
-	Pipe     = "pipe" // also stands for the direction, because a pipe both reads and writes topics
-	Hook = "hook" // likewise
+	Pipe     = "pipe"     // also stands for the direction, because a pipe both reads and writes topics
+	Hook     = "hook"     // likewise
 	Delivery = "delivery" // likewise
 )
 
@@ -66,9 +66,9 @@ func ParsePositionTopic(topic string) (source string, ok bool) {
 func ParseGroup(group string) (name string, ok bool) {
 	id := strings.TrimSuffix(strings.TrimSuffix(group, copiesSuffix), finishedSuffix)
 	prefixes := []string{
-ID(Postgres, Source, ""), ID(Postgres, Sink, ""), ID(Iceberg, Sink, ""),
-ID(Pipe, Pipe, ""), ID(Hook, Hook, ""), ID(Delivery, Delivery, ""),
-}
+		ID(Postgres, Source, ""), ID(Postgres, Sink, ""), ID(Iceberg, Sink, ""),
+		ID(Pipe, Pipe, ""), ID(Hook, Hook, ""), ID(Delivery, Delivery, ""),
+	}
 	for _, prefix := range prefixes {
 		if name, ok := strings.CutPrefix(id, prefix); ok {
 			return name, true

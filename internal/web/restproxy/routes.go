@@ -18,15 +18,15 @@ type methods map[string]handler
 // apiPaths lists the operations of openapi.json.
 func apiPaths() map[string]methods {
 	return map[string]methods{
-		"/openapi.json":                          {"GET": (*request).describeAPI},
-		"/topics":                                {"GET": (*request).listTopics},
-		"/topics/{topic}":                        {"GET": (*request).describeTopic, "POST": (*request).produceV2},
+		"/openapi.json":   {"GET": (*request).describeAPI},
+		"/topics":         {"GET": (*request).listTopics},
+		"/topics/{topic}": {"GET": (*request).describeTopic, "POST": (*request).produceV2},
 		"/topics/{topic}/records": {
-"GET": (*request).read,
-"POST": (*request).receiveWebhook,
-"OPTIONS": (*request).allowWebhook,
-},
-		"/topics/{topic}/partitions/{partition}": {"POST": (*request).produceV2},
+			"GET":     (*request).read,
+			"POST":    (*request).receiveWebhook,
+			"OPTIONS": (*request).allowWebhook,
+		},
+		"/topics/{topic}/partitions/{partition}":         {"POST": (*request).produceV2},
 		"/topics/{topic}/partitions/{partition}/records": {"GET": (*request).read},
 		"/groups/{group}/offsets":                        {"GET": (*request).listOffsets, "POST": (*request).commit},
 		"/queues/{queue}":                                {"GET": (*request).countQueue},

@@ -55,6 +55,7 @@ type streak struct {
 	records     int
 	refused     int       // of those
 	last        time.Time // of a failure
+	lastText    string
 	outageSince time.Time // zero unless the worker has slowed down
 	intervalMax time.Duration
 }
@@ -110,6 +111,19 @@ func (h *health) noteSuccess(id recordID, sent time.Time) (endsOutage bool) {
 	return endsOutage
 }
 
+// noteAbsence is no evidence against other records. It ends only an outage that a wrong URL cannot explain.
+func (h *health) noteAbsence(id recordID) (endsOutage bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	delete(h.mu.suspects, id)
+	s := h.mu.streak
+	if s == nil || s.refused > 0 {
+		return false
+	}
+	h.mu.streak = nil
+	return !s.outageSince.IsZero()
+}
+
 func (h *health) noteFailure(id recordID, o outcome, now time.Time) verdict {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -155,8 +169,10 @@ func (h *health) extendStreakLocked(failed *suspect, o outcome, now time.Time) v
 		}
 	}
 	s.last = now
+	s.lastText = o.text
 	s.intervalMax = probeIntervalMax
-	if o.meaning == isInvalid { // the endpoint is not overloaded, and a producer may have written many such records
+	if o.meaning == isInvalid || o.status == statusUnsendable {
+		// The endpoint is not overloaded, and a producer may have written many such records.
 		s.intervalMax = probeIntervalMin
 	}
 	v := verdict{postponement: max(failed.postponement(), o.retryAfter)}
@@ -193,4 +209,17 @@ func (h *health) isFailing(now time.Time) bool {
 	defer h.mu.Unlock()
 	hasFailed := h.mu.streak != nil && now.Sub(h.mu.streak.last) < 3*postponementMax
 	return hasFailed || now.Before(h.mu.pausedUntil)
+}
+
+// lastFailure returns "" unless isFailing.
+func (h *health) lastFailure(now time.Time) string {
+	if !h.isFailing(now) {
+		return ""
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.mu.streak == nil {
+		return "it has asked for a pause"
+	}
+	return h.mu.streak.lastText
 }

@@ -16,17 +16,23 @@ const (
 
 // outcome is the result of a request.
 type outcome struct {
-	meaning    meaning
-	status     int // 0 without a response
-	retryAfter time.Duration
-	text       string
+	meaning     meaning
+	status      int // 0 without a response
+	retryAfter  time.Duration
+	text        string
+	hadOldToken bool // so a 401 may pass with a new one
 }
+
+// statusUnsendable stands for a record for which no request can be made. A misspelled field has that effect on
+// every record, so it counts like a refusal.
+const statusUnsendable = -1
 
 // meaning classifies a status by RFC 9110. Whether the last three concern the record is for health to say.
 type meaning int
 
 const (
 	isAccepted       meaning = iota
+	isAbsent                 // there is nothing to delete, which a wrong URL would say too
 	settingsAreWrong         // no request with this URL, method and login can succeed
 	endpointIsBusy           // or unreachable, which says nothing about the record
 	mayPass                  // the same request may succeed later
@@ -35,12 +41,12 @@ const (
 )
 
 // outcomeOf closes a response.
-func outcomeOf(response *http.Response) outcome {
+func outcomeOf(response *http.Response, m meaning) outcome {
 	// The body is not reported, because an error page can repeat a secret URL.
 	_, _ = io.CopyN(io.Discard, response.Body, responseBytesMax)
 	_ = response.Body.Close()
-	o := outcome{meaning: meaningOf(response.StatusCode), status: response.StatusCode}
-	if o.meaning == isAccepted {
+	o := outcome{meaning: m, status: response.StatusCode}
+	if m == isAccepted || m == isAbsent {
 		return o
 	}
 	o.text = fmt.Sprintf("HTTP %d", o.status)
@@ -77,7 +83,9 @@ func meaningOf(status int) meaning {
 }
 
 // isFinal reports whether a record that is at fault needs no further attempt.
-func (o outcome) isFinal() bool { return o.meaning == isInvalid || o.status == http.StatusGone }
+func (o outcome) isFinal() bool {
+	return o.meaning == isInvalid || o.status == http.StatusGone || o.status == statusUnsendable
+}
 
 // parseRetryAfter returns 0 for a header that is missing or invalid.
 func parseRetryAfter(text string) time.Duration {

@@ -1,32 +1,20 @@
 package worker
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
-	"strconv"
 	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"golang.org/x/oauth2"
 
-	"github.com/moldau/moldau/internal/client/recordjson"
 	"github.com/moldau/moldau/internal/kit/env"
 )
-
-// metadataBytesMax limits the key and the headers of a record in a request. Servers often refuse 8 KiB.
-const metadataBytesMax = 4 << 10
-
-// Endpoint is a URL to which records are posted.
-type Endpoint struct {
-	URL    *url.URL
-	Header http.Header // for each request; it replaces the defaults
-}
 
 func newHTTPClient(concurrency int) *http.Client {
 	transport := http.DefaultTransport.(*http.Transport).Clone()
@@ -41,6 +29,9 @@ func newHTTPClient(concurrency int) *http.Client {
 
 // postInTurn sends a record once the endpoint and the limit of concurrent requests allow that.
 func (r *runner) postInTurn(ctx context.Context, d *delivery) (kgo.AckStatus, error) {
+	if r.Post.Skips(d.Record) {
+		return kgo.AckAccept, nil
+	}
 	if status, ok := r.awaitTurn(ctx, d); !ok {
 		return status, nil
 	}
@@ -54,7 +45,7 @@ func (r *runner) awaitTurn(ctx context.Context, d *delivery) (status kgo.AckStat
 	for {
 		maySend, postponement := r.health.admit(d.id(), time.Now())
 		switch {
-		case maySend:
+		case maySend && r.awaitRate(ctx):
 			return noAck, true
 		case postponement > 0:
 			return d.postpone(postponement), false
@@ -69,34 +60,72 @@ func (r *runner) awaitTurn(ctx context.Context, d *delivery) (status kgo.AckStat
 
 // post sends a record, and returns the acknowledgement as process does.
 func (r *runner) post(ctx context.Context, d *delivery) (kgo.AckStatus, error) {
-	var isConnected atomic.Bool
-	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { isConnected.Store(true) }}
 	sent := time.Now()
-	response, err := r.http.Do(r.newRequest(httptrace.WithClientTrace(ctx, trace), d)) //nolint:bodyclose // outcomeOf
-	if failed, ok := errors.AsType[*url.Error](err); ok {
-		err = failed.Err // the URL may be a secret
+	o := r.send(ctx, d)
+	if o.status == http.StatusUnauthorized && o.hadOldToken {
+		o = r.send(ctx, d)
 	}
-	o := outcome{meaning: mayPass}
+	endsOutage := false
 	switch {
-	case err == nil:
-		o = outcomeOf(response)
-	case ctx.Err() != nil && !errors.Is(context.Cause(ctx), errTimeout):
+	case o.status == 0 && ctx.Err() != nil && !errors.Is(context.Cause(ctx), errTimeout):
 		return r.afterStop(ctx, d), nil
-	case !isConnected.Load():
-		o = outcome{meaning: endpointIsBusy, text: fmt.Sprintf("cannot reach %s: %v", r.Post.URL.Host, err)}
-	case ctx.Err() != nil:
-		o.text = "no response within --command-timeout"
+	case o.meaning == isAccepted:
+		endsOutage = r.health.noteSuccess(d.id(), sent)
+	case o.meaning == isAbsent:
+		endsOutage = r.health.noteAbsence(d.id())
 	default:
-		o.text = "the request has failed: " + err.Error()
-	}
-	if o.meaning != isAccepted {
 		return r.judge(d, o)
 	}
-	if r.health.noteSuccess(d.id(), sent) {
+	if endsOutage {
 		r.warnf("the endpoint accepts records again")
 	}
 	return kgo.AckAccept, nil
 }
+
+func (r *runner) send(ctx context.Context, d *delivery) outcome {
+	var isConnected atomic.Bool
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { isConnected.Store(true) }}
+	request, err := r.Post.NewRequest(httptrace.WithClientTrace(ctx, trace), d.Record, int(d.attempt))
+	if err != nil {
+		return outcome{meaning: isRefused, status: statusUnsendable, text: err.Error()}
+	}
+	var token *oauth2.Token
+	isNewToken := false
+	if r.Post.OAuth != nil {
+		if token, isNewToken, err = r.tokens.get(ctx, r.Post.OAuth, r.http); err != nil {
+			return outcomeOfLogin(err)
+		}
+		token.SetAuthHeader(request)
+	}
+	response, err := r.http.Do(request) //nolint:bodyclose // outcomeOf closes it
+	switch {
+	case err == nil:
+	case !isConnected.Load():
+		text := fmt.Sprintf("cannot reach %s: %v", r.Post.Address.Host(), withoutURL(err))
+		return outcome{meaning: endpointIsBusy, text: text}
+	case ctx.Err() != nil:
+		return outcome{meaning: mayPass, text: "no response within --command-timeout"}
+	default:
+		return outcome{meaning: mayPass, text: "the request has failed: " + withoutURL(err).Error()}
+	}
+	o := outcomeOf(response, r.Post.meaningOf(request.Method, response.StatusCode))
+	if o.status == http.StatusUnauthorized && token != nil {
+		r.tokens.drop(token)
+		o.hadOldToken = !isNewToken
+	}
+	return o
+}
+
+// withoutURL removes what may be a secret from an error of an http.Client.
+func withoutURL(err error) error {
+	if failed, ok := errors.AsType[*url.Error](err); ok {
+		return failed.Err
+	}
+	return err
+}
+
+// ErrWrongSettings is wrapped by the error with which a worker gives up on its endpoint.
+var ErrWrongSettings = errors.New("the URL or its credentials are wrong")
 
 // judge returns what a failed request means for its record.
 func (r *runner) judge(d *delivery, o outcome) (kgo.AckStatus, error) {
@@ -105,8 +134,8 @@ func (r *runner) judge(d *delivery, o outcome) (kgo.AckStatus, error) {
 		v = r.health.noteFailure(d.id(), o, time.Now())
 	}
 	if v.isURLWrong {
-		return d.postpone(v.postponement), fmt.Errorf("the URL or its credentials are wrong (%s), so %s stays in "+
-			"the queue; redirects are not followed", o.text, describe(d))
+		return d.postpone(v.postponement), fmt.Errorf("%w (%s), so %s stays in the queue; redirects are not followed",
+			ErrWrongSettings, o.text, describe(d))
 	}
 	if v.beginsOutage {
 		r.warnf("the endpoint is failing (%s); slowing down until it accepts a record", o.text)
@@ -120,55 +149,6 @@ func (r *runner) judge(d *delivery, o outcome) (kgo.AckStatus, error) {
 		return kgo.AckReject, nil
 	}
 	return kgo.AckRelease, nil
-}
-
-// newRequest escapes all that comes from the record, which therefore cannot add a header.
-func (r *runner) newRequest(ctx context.Context, d *delivery) *http.Request {
-	// This cannot fail, because the URL has been parsed.
-	request, _ := http.NewRequestWithContext(ctx, http.MethodPost, r.Post.URL.String(), bytes.NewReader(d.Value))
-	h := request.Header
-	timestamp := strconv.FormatInt(d.Timestamp.UnixMilli(), 10)
-	h.Set("Content-Type", contentType(d.Value))
-	h.Set("User-Agent", "moldau")
-	h.Set("Idempotency-Key", fmt.Sprintf("%s.%d.%d.%s", d.Topic, d.Partition, d.Offset, timestamp))
-	h.Set("Moldau-Topic", d.Topic)
-	h.Set("Moldau-Partition", strconv.Itoa(int(d.Partition)))
-	h.Set("Moldau-Offset", strconv.FormatInt(d.Offset, 10))
-	h.Set("Moldau-Timestamp", timestamp)
-	h.Set("Moldau-Attempt", strconv.Itoa(int(d.attempt)))
-	if d.Value == nil {
-		h.Set("Moldau-Null-Value", "true")
-	}
-	room := metadataBytesMax
-	add := func(name string, value []byte) {
-		escaped := url.PathEscape(string(value))
-		if size := len(name) + len(escaped); size <= room {
-			room -= size
-			h.Add(name, escaped)
-		} else {
-			h.Set("Moldau-Omitted", "true")
-		}
-	}
-	if d.Key != nil {
-		add("Moldau-Key", d.Key)
-	}
-	for _, header := range d.Headers {
-		add("Moldau-Header-"+url.QueryEscape(header.Key), header.Value)
-	}
-	maps.Copy(h, r.Post.Header)
-	request.Host = h.Get("Host")
-	return request
-}
-
-func contentType(value []byte) string {
-	switch recordjson.Detect(value).Format {
-	case recordjson.JSON:
-		return "application/json"
-	case recordjson.Text:
-		return "text/plain; charset=utf-8"
-	default:
-		return "application/octet-stream"
-	}
 }
 
 // awaitPause returns once the endpoint wants requests again, or the worker takes no more records.

@@ -29,11 +29,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"golang.org/x/time/rate"
 
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/client/recordjson"
-	"github.com/moldau/moldau/internal/kit/metric"
 )
 
 // Options configures Run. Max and Idle do not apply if they are 0.
@@ -57,8 +58,8 @@ type Options struct {
 	Stdout, Stderr io.Writer
 	// Connect returns a client with additional options, which reports broken connections to warnings.
 	Connect func(ctx context.Context, warnings io.Writer, opts ...kgo.Opt) (*kgo.Client, error)
-	// ServeMetrics calls write for each scrape, until stop is called. It may be nil.
-	ServeMetrics func(write func(*metric.Writer)) (stop func(), err error)
+	// Watch is called at the start, and stop at the end. It may be nil.
+	Watch func(Monitor) (stop func(), err error)
 }
 
 // Result counts the deliveries by their outcome.
@@ -83,14 +84,16 @@ type Result struct {
 func Run(ctx context.Context, o Options) (Result, error) {
 	w := &worker{Options: o, http: newHTTPClient(o.Concurrency), requests: make(chan struct{}, o.Concurrency)}
 	defer w.http.CloseIdleConnections()
+	w.limiter = newLimiter(o.Post)
+	w.tokens.fetching = make(chan struct{}, 1)
 	w.mu.warned = map[string]time.Time{}
 	w.mu.postponed = map[recordID]bool{}
 	var output sync.Mutex
 	w.Stdout = serialized(o.Stdout, &output)
 	w.Stderr = serialized(o.Stderr, &output)
 
-	if o.ServeMetrics != nil {
-		stop, err := o.ServeMetrics(w.writeMetrics)
+	if o.Watch != nil {
+		stop, err := o.Watch(Monitor{w})
 		if err != nil {
 			return Result{}, err
 		}
@@ -122,6 +125,9 @@ func Run(ctx context.Context, o Options) (Result, error) {
 		w.start(w.runCommands)
 	}
 	w.start(func() error { return w.watchMembership(member) })
+	if w.limiter != nil {
+		w.tasks.Go(func() { w.shareRate(kadm.NewClient(member)) })
+	}
 	if o.Idle > 0 {
 		w.tasks.Go(func() { w.stopWhenIdle(admin.NewClient(member)) })
 	}
@@ -165,6 +171,8 @@ type worker struct {
 	http          *http.Client
 	requests      chan struct{} // has an element for each that is running
 	health        health
+	limiter       *rate.Limiter // nil without a rate
+	tokens        tokens
 	isLimitDenied atomic.Bool // the user may not read the limit of attempts
 
 	mu struct {
