@@ -155,6 +155,13 @@ groups:
         annotations:
           summary: "The clock of {{ $labels.instance }} differs from the cluster's time"
           runbook: docs/operate/runbook.md#moldauclockskewed
+      - alert: MoldauUpgradeUnfinished
+        expr: max by (job) (moldau_upgrade_unfinished{job=~"moldau.*"}) > 0
+        for: 7d
+        labels: {severity: warning}
+        annotations:
+          summary: "The upgrade of {{ $labels.job }} has not been finalized"
+          runbook: docs/operate/runbook.md#moldauupgradeunfinished
       - alert: MoldauMemoryNearlyFull
         expr: go_gc_heap_live_bytes{job=~"moldau.*"} / go_gc_gomemlimit_bytes > 0.8
         for: 5m

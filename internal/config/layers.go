@@ -1,7 +1,6 @@
 package config
 
 import (
-	"math"
 	"strconv"
 
 	"github.com/moldau/moldau/internal/kit/saturate"
@@ -41,17 +40,6 @@ type Layers struct {
 	Broker   map[string]string // dynamic, for this broker
 	Default  map[string]string // dynamic, for all brokers
 	Static   map[string]string // file, environment and flags: Settings.Static
-	// IsUnsyncedByDefault gives flush.messages the default of the first releases, in a cluster that was upgraded
-	// from one of them and is not finalized.
-	IsUnsyncedByDefault bool
-}
-
-// defaultOf returns the value that k has unless it is set.
-func (l Layers) defaultOf(k *Key) string {
-	if l.IsUnsyncedByDefault && (k.Name == FlushMessagesKey || k.Name == BrokerFlushMessagesKey) {
-		return strconv.FormatInt(math.MaxInt64, 10)
-	}
-	return k.Default
 }
 
 // An Entry is the effective value of a key.
@@ -124,7 +112,7 @@ func (l Layers) value(k *Key) (value string, isNull bool, source Source) {
 				return displayValue(k, v), false, layer.source
 			}
 		}
-		return l.defaultOf(k), k.NoDefault, SourceDefault
+		return k.Default, k.NoDefault, SourceDefault
 	}
 	if v, ok := l.Resource[k.Name]; ok {
 		return displayValue(k, v), false, k.resourceSource()
@@ -139,7 +127,7 @@ func (l Layers) value(k *Key) (value string, isNull bool, source Source) {
 			}
 		}
 	}
-	return l.defaultOf(k), k.NoDefault, SourceDefault
+	return k.Default, k.NoDefault, SourceDefault
 }
 
 // contributions returns the values of k's synonyms in the broker's layers, followed by their
@@ -159,7 +147,7 @@ func (l Layers) contributions(k *Key) []Contribution {
 	}
 	for _, s := range k.Synonyms {
 		if b, ok := Lookup(ScopeBroker, s.Name); ok && !b.NoDefault {
-			defaults = append(defaults, Contribution{Name: s.Name, Value: l.defaultOf(b), Source: SourceDefault})
+			defaults = append(defaults, Contribution{Name: s.Name, Value: b.Default, Source: SourceDefault})
 		}
 	}
 	all := append(set, defaults...)

@@ -22,8 +22,6 @@ func TestEffective(t *testing.T) {
 		{"default under another name", ScopeTopic, "retention.ms", Layers{}, "5:604800000;"},
 		{"flush.ms default", ScopeTopic, "flush.ms", Layers{}, "5:9223372036854775807;"},
 		{"flush.messages default", ScopeTopic, "flush.messages", Layers{}, "5:1; 5:log.flush.interval.messages=1"},
-		{"flush.messages before the upgrade is finalized", ScopeTopic, "flush.messages", Layers{IsUnsyncedByDefault: true},
-			"5:9223372036854775807; 5:log.flush.interval.messages=9223372036854775807"},
 		{"no synonym", ScopeTopic, "remote.storage.enable", Layers{}, "5:false;"},
 		{"override alone", ScopeTopic, "segment.ms", Layers{Resource: m{"segment.ms": " 7 "}}, "1:7; 1:segment.ms=7"},
 		{"override", ScopeTopic, "cleanup.policy", Layers{Resource: m{"cleanup.policy": "compact"}},

@@ -19,7 +19,6 @@ import (
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/staterecord"
-	"github.com/moldau/moldau/internal/store/journal"
 	"github.com/moldau/moldau/internal/store/objectstore/memstore"
 )
 
@@ -70,18 +69,19 @@ func newBroker(n *node) *broker {
 		static[config.RemoteStorageURLKey] = "file:///bucket"
 		b.startTiering()
 	}
+	b.openJournal()
 	b.lifecycle = controller.NewLifecycle(controller.Registration{
 		ClusterID:     clusterID,
 		Broker:        b.id,
 		Incarnation:   n.incarnation,
 		PreviousEpoch: disk.intactEpoch,
+		Synced:        b.syncedLogs(),
 		LogDirs:       []ident.DirectoryID{disk.id},
 		Endpoints:     []staterecord.Endpoint{{Name: "PLAINTEXT", Host: n.name, Port: 9092}},
 		Static:        static,
 	}, timeouts.heartbeat)
 	// A partition calls this when it needs the checkpoint files written, as before a truncation.
 	b.directory.Checkpoint = func(p *partition.Partition) { b.replica(p.Name).scheduleCheckpoint() }
-	b.openJournal()
 	b.startCoordinators()
 	b.startMonitor()
 	n.every(timeouts.lag/2, b.scheduleISRCheck)
@@ -161,6 +161,7 @@ func (b *broker) pollLifecycle() {
 		b.handleVerdict(response) // the controller's view of which brokers are unhealthy
 		if epoch := b.lifecycle.Epoch(); epoch >= 0 {
 			b.machine.disk.intactEpoch = epoch // the next process registers with it as PreviousEpoch
+			b.machine.disk.syncedEpoch = epoch
 		}
 		b.pollDue = b.after(b.lifecycle.Deadline().Sub(b.Now()), func() {}) // runPendingWork polls again
 	})
@@ -176,7 +177,9 @@ func (b *broker) reportLog(t *metadata.Topic, index int32) (controller.LogReport
 	if r.log == nil {
 		return controller.ReportUnreadableLog(), true
 	}
-	return controller.ReportLog(r.log, r.HighWatermark(), r.Fault() != nil), true
+	report := controller.ReportLog(r.log, r.HighWatermark(), r.Fault() != nil)
+	report.AwaitsSync = r.AwaitsSync()
+	return report, true
 }
 
 // shutdownTimeout limits a controlled shutdown.
@@ -202,7 +205,7 @@ func (b *broker) stop() {
 		b.scheduler.failf("%s cannot close its metadata log: %v", b.name, err)
 	}
 	if clean {
-		b.failOnJournal(journal.Discard(b.env.FS, b.directory.Path))
+		b.failOnJournal(b.discardJournal())
 	}
 	b.machine.disk.clean = clean
 	b.exit()

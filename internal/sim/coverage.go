@@ -39,6 +39,7 @@ const (
 	powerLossFault
 	blackoutFault
 	emptyDiskFault
+	damagedJournalFault
 	damagedReplicaFault
 	rollbackFault
 	lostFileFault
@@ -132,6 +133,7 @@ func (c counter) String() string {
 		emptyDiskFault:          "emptied disk",
 		rollbackFault:           "disk rolled back",
 		lostFileFault:           "file lost",
+		damagedJournalFault:     "damaged journal",
 		damagedReplicaFault:     "damaged replica",
 		shutdownFault:           "controlled shutdown",
 		pauseFault:              "pause",

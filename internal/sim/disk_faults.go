@@ -116,6 +116,7 @@ func (m *machine) restoreCopy() {
 	// intactEpoch is the last broker epoch whose writes the disk claims to have, or -1 for none.
 	// The claim may now be false.
 	old.intactEpoch = pick(m.sim.scheduler, old.intactEpoch, m.disk.intactEpoch, -1)
+	old.syncedEpoch = pick(m.sim.scheduler, old.syncedEpoch, m.disk.syncedEpoch)
 	m.disk = old
 	m.copy = nil
 }

@@ -26,6 +26,7 @@ func allFaults() []fault {
 		{killFault, (*simulation).kill},
 		{powerLossFault, (*simulation).cutPower},
 		{blackoutFault, (*simulation).crashAll},
+		{damagedJournalFault, (*simulation).damageJournal},
 		{damagedReplicaFault, (*simulation).damageReplica},
 		{emptyDiskFault, (*simulation).emptyDisk},
 		{rollbackFault, (*simulation).rollBackDisk},

@@ -171,7 +171,9 @@ func (r *localReplica) tryRespond(f *waitingFetch, expired bool) bool {
 	f.read.Replica.Brokers = r.broker.image
 	// The verdict is the controller's view of the brokers' health. A follower that it regards as
 	// unfit is kept out of the ISR unless the ISR needs it.
-	f.read.Replica.Suspected = !r.broker.monitor.Status().Verdict.CanFollow(f.read.Replica.ID, r.broker.id)
+	verdict := r.broker.monitor.Status().Verdict
+	f.read.Replica.Suspected = !verdict.CanFollow(f.read.Replica.ID, r.broker.id)
+	f.read.Replica.OnlySlow = verdict.IsOnlySlow(f.read.Replica.ID)
 	result := r.Read(f.read)
 	if result.ISRUnsettled { // the leader may have an ISR change to propose
 		r.broker.scheduleISRCheck()

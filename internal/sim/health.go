@@ -160,7 +160,11 @@ func (b *broker) sampleDisk() health.DiskSample {
 	if ops := b.monitor.diskOps; len(ops) > 0 {
 		latency = max(latency, b.scheduler.now-ops[0])
 	}
-	return health.DiskSample{Latency: latency}
+	sync := b.flusher.TakeQuickestSync()
+	if m := b.machine; sync > 0 && b.scheduler.now < m.diskSlowUntil { // a sync in place is an event without a duration
+		sync = max(sync, m.diskLatency)
+	}
+	return health.DiskSample{Latency: latency, Sync: sync}
 }
 
 func (b *broker) sampleHealth() {
@@ -202,8 +206,12 @@ func (b *broker) handleVerdict(response kmsg.Response) {
 	if s := v.Suspect(b.id); s != nil && b.monitor.Status().Verdict.Suspect(b.id) == nil {
 		b.tracef("is suspected: %v", s)
 	}
-	if b.monitor.Answered(v, b.Now()) { // the monitor wants a test write to the disk
-		b.afterSlowOrHungDisk(func() { b.monitor.Probed(b.Now()) })
+	if b.monitor.Answered(b.id, v, b.Now()) { // the monitor wants a test write to the disk
+		begun := b.scheduler.now
+		b.afterSlowOrHungDisk(func() {
+			b.flusher.NoteSync(b.scheduler.now - begun)
+			b.monitor.Probed(b.Now())
+		})
 	}
 }
 

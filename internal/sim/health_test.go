@@ -222,6 +222,36 @@ func TestSickDiskIsReplaced(t *testing.T) {
 				m := s.victim()
 				inject(m)
 				s.expectReplaced(m, 6*time.Second)
+				s.runFor(20 * time.Second) // a disk that was slow must then stay quick for a while
+			})
+		})
+	}
+}
+
+func TestSlowDiskStopsSettingThePace(t *testing.T) {
+	if testing.Short() {
+		t.Skip("simulates minutes")
+	}
+	for name, c := range map[string]struct{ factor, minISR, members int }{
+		"three replicas": {factor: 3, minISR: 2, members: 2},
+		"all are needed": {factor: 3, minISR: 3, members: 3},
+		"two replicas":   {factor: 2, minISR: 1, members: 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runSick(t, func(p *plan) {
+				p.synced, p.diskSpeed, p.coordinators = true, quickDisk, false
+				p.replicationFactor, p.minISR = c.factor, c.minISR
+			}, func(s sickScenario) {
+				m := s.victim()
+				m.slowDownDisk(160*time.Millisecond, 55*time.Second)
+				s.expectCalm(25 * time.Second)
+				isRelieved := func(p *metadata.Partition) bool {
+					return p.Leader != m.id && len(p.ISR) == c.members && slices.Contains(p.ISR, p.Leader)
+				}
+				s.expectWithin(15*time.Second, "have relieved the slow broker", isRelieved)
+				s.expectWrites()
+				s.expectCalm(25 * time.Second)
+				s.expectWithin(0, "are still without it", isRelieved)
 			})
 		})
 	}

@@ -55,6 +55,10 @@ type disk struct {
 	// intactEpoch is the broker epoch of the last process if all its writes are known to have
 	// survived, and otherwise -1.
 	intactEpoch ident.BrokerEpoch
+	// syncedEpoch is the same for the acknowledged records of synced topics.
+	syncedEpoch     ident.BrokerEpoch
+	isJournalMarked bool // see journal.Read
+	hasBadJournal   bool // a fault has damaged it since the last replay
 }
 
 func newMachine(sim *simulation, id ident.BrokerID, isBroker bool) *machine {
@@ -71,6 +75,7 @@ func (m *machine) installDisk() {
 		replaced:    m.disk != nil,
 		logs:        make(map[moldau.TopicPartition]*storedLog),
 		intactEpoch: -1,
+		syncedEpoch: -1,
 	}
 }
 

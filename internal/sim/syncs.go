@@ -59,7 +59,7 @@ func (b *broker) afterSync(fn func()) {
 // serveSyncs schedules a commit and a sync in place if a replica waits for either.
 func (b *broker) serveSyncs() {
 	s := &b.syncs
-	if (s.isCommitDue && s.isFlushDue) || !slices.ContainsFunc(b.replicas, (*localReplica).AwaitsSync) {
+	if (s.isCommitDue && s.isFlushDue) || !slices.ContainsFunc(b.replicas, (*localReplica).HasRequestedSync) {
 		return
 	}
 	if !s.isCommitDue {
@@ -108,7 +108,7 @@ func (r *localReplica) checkSyncRequested(waiter string) {
 		return
 	}
 	durable := max(r.log.Durable(), r.log.Start()) // retention may have deleted what only the journal had
-	if durable < r.log.End() && !r.AwaitsSync() {
+	if durable < r.log.End() && !r.HasRequestedSync() {
 		b.scheduler.failf("INV-R16: %s waits for %v on %s, which has not requested a sync", waiter, r.Name, b.name)
 	}
 }

@@ -31,16 +31,20 @@ work on Apache Kafka's log directories.`
 	return cmd
 }
 
-// openLogPath opens and locks the log directory, partition directory or file at path, to read it. It fails if
-// the segments lack records of the journal. The caller must close the result.
-func openLogPath(path string) (*logtool.Target, error) {
+// openLogPath opens and locks the log directory, partition directory or file at path, to read it. If the segments
+// lack records of the journal, it fails unless isTolerable accepts that error. The caller must close the result.
+func openLogPath(c *command.CLI, path string, isTolerable func(error) bool) (*logtool.Target, error) {
 	e := env.Real()
 	e.FS = env.ReadOnlyOS{}
 	target, err := lockLogPath(e.FS, path)
 	if err != nil || target.LogDir == "" {
 		return target, err
 	}
-	if err := logdir.CheckReplayed(e, target.LogDir); err != nil {
+	switch err := logdir.CheckReplayed(e, target.LogDir); {
+	case err == nil:
+	case isTolerable(err):
+		fmt.Fprintf(c.Stderr, "warning: %v\n", err)
+	default:
 		return nil, errors.Join(err, target.Close())
 	}
 	return target, nil
@@ -61,9 +65,9 @@ func openLogPathToRepair(c *command.CLI, path string) (*logtool.Target, error) {
 		fmt.Fprintf(c.Stderr, "restored the latest records of %s from the journal\n",
 			humanize.Plural(int64(replay.Restored), "partition"))
 	}
-	if replay.Damage != nil {
-		fmt.Fprintf(c.Stderr, "discarded the damaged journal (%v); after a power loss, "+
-			"the last 30 seconds of records may be missing\n", replay.Damage)
+	if replay.SetAside != "" {
+		fmt.Fprintf(c.Stderr, "the journal was damaged (%v), so the last 30 seconds of records may be missing; "+
+			"see what is left with: moldau log dump --records %s\n", replay.Damage, humanize.ShellWord(replay.SetAside))
 	}
 	return target, nil
 }

@@ -41,7 +41,7 @@ objects for its contents.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			// openLogPath locks the directory, which fails while a broker runs on it. The dump then
 			// goes on without the lock.
-			target, err := openLogPath(args[0])
+			target, err := openLogPath(c, args[0], func(error) bool { return true })
 			if errors.Is(err, env.ErrLocked) {
 				fmt.Fprintf(c.Stderr, "moldau: %s is in use: files that change during the dump may appear corrupt, "+
 					"and indexes may be out of date\n", args[0])

@@ -53,7 +53,7 @@ Removed data is kept next to the log in files with the suffix .aside.`,
 			if apply {
 				target, err = openLogPathToRepair(c, args[0])
 			} else {
-				target, err = openLogPath(args[0])
+				target, err = openLogPath(c, args[0], func(error) bool { return false })
 			}
 			if err != nil {
 				return err

@@ -12,6 +12,7 @@ import (
 
 	"github.com/moldau/moldau/internal/cli/command"
 	"github.com/moldau/moldau/internal/kit/humanize"
+	"github.com/moldau/moldau/internal/store/logdir"
 	"github.com/moldau/moldau/internal/tools/logtool"
 )
 
@@ -37,7 +38,8 @@ The exit code is 1 if there is a finding that is not benign.`,
   moldau log verify moldau-data/orders-0 -o json`,
 		Args: command.ArgsBetween(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			target, err := openLogPath(args[0])
+			isIntact := func(err error) bool { return errors.Is(err, logdir.ErrNotReplayed) }
+			target, err := openLogPath(c, args[0], isIntact)
 			if err != nil {
 				return err
 			}

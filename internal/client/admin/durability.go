@@ -30,14 +30,14 @@ func optsOut(flushMessages string) bool { return flushMessages != "" && flushMes
 // from Apache Kafka may cause that unnoticed.
 func (s *survey) durabilityNotes(ctx context.Context) []string {
 	const risk = "acknowledged records are not synced, so a power loss can take the last ten seconds of them"
-	isFinalized := func(b surveyedBroker) bool {
-		return finalizedLevel(b.versions, wire.MoldauVersionFeature) >= wire.MoldauVersionSecond
+	isUnsyncedRelease := func(b surveyedBroker) bool {
+		return b.versions != nil && supportedMoldauVersion(b.versions) == wire.MoldauVersionFirst
 	}
-	if !slices.ContainsFunc(s.brokers, isFinalized) {
-		if !s.awaitsFinalizing() {
-			return nil
-		}
-		return []string{"until the upgrade is finalized, " + risk + " from topics without flush.messages=1"}
+	switch {
+	case supportedMoldauVersion(s.newestVersions()) == 0: // Apache Kafka
+		return nil
+	case slices.ContainsFunc(s.brokers, isUnsyncedRelease): // it describes each topic as one that opts out
+		return []string{"until all brokers are upgraded, " + risk + " from topics without flush.messages=1"}
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()

@@ -95,7 +95,7 @@ func (s *survey) health(ctx context.Context, replicas replicaDetails) (Health, e
 	for _, t := range s.meta.Topics.Sorted() {
 		for _, p := range t.Partitions.Sorted() {
 			adding := replicas.adding[t.Topic][p.Partition]
-			if problem, ok := diagnose(p, unavailable, replicas.faults, adding, replicas.minISR[t.Topic]); ok {
+			if problem, ok := diagnose(p, unavailable.of(p), replicas.faults, adding, replicas.minISR[t.Topic]); ok {
 				h.Partitions = append(h.Partitions, problem)
 			}
 		}
@@ -117,7 +117,7 @@ func (s *survey) health(ctx context.Context, replicas replicaDetails) (Health, e
 	h.Warnings = append(h.Warnings, s.singleReplicaWarnings()...)
 	h.Warnings = append(h.Warnings, s.rackWarnings(ctx)...)
 	h.Warnings = append(h.Warnings, refusalWarnings(s.client.Refusals(ctx, s.responding()))...)
-	h.Notes = append(s.client.undeleteNotes(ctx, s.responding()), s.durabilityNotes(ctx)...)
+	h.Notes = slices.Concat(s.client.undeleteNotes(ctx, s.responding()), s.upgradeNotes(), s.durabilityNotes(ctx))
 	security := s.readSecurity(ctx)
 	h.Warnings = append(h.Warnings, security.warnings()...)
 	h.Notes = append(h.Notes, security.notes()...)

@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"slices"
+	"strconv"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -27,12 +28,7 @@ func (cl *Client) PlanFinalization(ctx context.Context) ([]FeatureRise, error) {
 		return nil, err
 	}
 	defer s.close()
-	var newest *kmsg.ApiVersionsResponse
-	for _, b := range s.brokers {
-		if supportedMoldauVersion(b.versions) > supportedMoldauVersion(newest) {
-			newest = b.versions
-		}
-	}
+	newest := s.newestVersions()
 	if newest == nil {
 		return nil, &Error{
 			Message: "no Moldau broker has reported its features",
@@ -67,6 +63,31 @@ func (cl *Client) raiseFeatures(ctx context.Context, rises []FeatureRise, valida
 		})
 	}
 	return cl.updateFeatures(ctx, req, "finalize the upgrade")
+}
+
+// newestVersions returns the versions of a broker with the newest release, or nil if none is Moldau.
+func (s *survey) newestVersions() (newest *kmsg.ApiVersionsResponse) {
+	for _, b := range s.brokers {
+		if supportedMoldauVersion(b.versions) > supportedMoldauVersion(newest) {
+			newest = b.versions
+		}
+	}
+	return newest
+}
+
+// upgradeNotes names the brokers that run an earlier release than the others.
+func (s *survey) upgradeNotes() []string {
+	var behind []string
+	newest := supportedMoldauVersion(s.newestVersions())
+	for _, b := range s.brokers {
+		if b.versions != nil && supportedMoldauVersion(b.versions) < newest {
+			behind = append(behind, strconv.Itoa(int(b.ID)))
+		}
+	}
+	if len(behind) == 0 {
+		return nil
+	}
+	return []string{"the upgrade is unfinished: an earlier release runs on " + countAndName("broker", behind)}
 }
 
 // awaitsFinalizing reports whether every broker supports a higher level of moldau.version than the

@@ -51,7 +51,7 @@ func RegisterBroker(
 		return resp, nil
 	}
 	batch := newChangeBatch(im, s)
-	batch.lostRecords = lostInRestart(before, rec, ident.BrokerEpoch(req.PreviousBrokerEpoch))
+	batch.lostRecords = lostInRestart(before, rec, req)
 	// The partition changes see the broker as it will be once it is registered.
 	batch.brokers[rec.Broker] = &metadata.Broker{
 		ID:       rec.Broker,
@@ -79,15 +79,19 @@ func RegisterBroker(
 }
 
 // lostInRestart returns a function that reports whether a replica may have lost records in the
-// restart of the broker that registers with rec. before is its old registration, or nil. previous
-// is the last epoch of which the broker believes to have kept all writes.
+// restart of the broker that registers with req and rec. before is its old registration, or nil.
 func lostInRestart(
-	before *metadata.Broker, rec *staterecord.RegisterBroker, previous ident.BrokerEpoch,
+	before *metadata.Broker, rec *staterecord.RegisterBroker, req *kmsg.BrokerRegistrationRequest,
 ) func(*partitionChange, ident.BrokerID) bool {
+	if before == nil {
+		return func(_ *partitionChange, id ident.BrokerID) bool { return id == rec.Broker }
+	}
 	isMissing := func(d ident.DirectoryID) bool { return !slices.Contains(rec.LogDirs, d) }
-	lostWrites := before == nil || previous != before.Epoch
-	lostDirectory := before != nil && slices.ContainsFunc(before.LogDirs, isMissing)
+	lostDirectory := slices.ContainsFunc(before.LogDirs, isMissing)
+	keptAllWrites := ident.BrokerEpoch(req.PreviousBrokerEpoch) == before.Epoch
+	synced := syncedTopics(req, before.Epoch)
 	return func(c *partitionChange, id ident.BrokerID) bool {
+		lostWrites := !keptAllWrites && !synced[c.topic.ID]
 		// A replica whose directory is not recorded may have been in the missing one.
 		mayBeInLostDirectory := lostDirectory && c.directory(id).IsZero()
 		return id == rec.Broker && (lostWrites || mayBeInLostDirectory)

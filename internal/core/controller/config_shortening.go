@@ -26,8 +26,6 @@ func RegisteredLayers(im *metadata.Image, b *metadata.Broker) config.Layers {
 		Broker:  im.Config(brokerResource(b.ID)),
 		Default: im.Config(metadata.Resource{Type: staterecord.BrokerResource}),
 		Static:  map[string]string{},
-
-		IsUnsyncedByDefault: !im.IsDurableByDefault(),
 	}
 	for _, s := range b.Settings {
 		l.Static[s.Name] = s.Value

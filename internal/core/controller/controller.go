@@ -102,8 +102,6 @@ func configLayers(im *metadata.Image, env Env, overrides map[string]string) conf
 		Broker:   im.Config(brokerResource(env.Config.NodeID)),
 		Default:  im.Config(metadata.Resource{Type: staterecord.BrokerResource}),
 		Static:   env.Static,
-
-		IsUnsyncedByDefault: !im.IsDurableByDefault(),
 	}
 }
 

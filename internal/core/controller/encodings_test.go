@@ -6,6 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/staterecord"
 	"github.com/moldau/moldau/internal/proto/wire"
 	"github.com/moldau/moldau/internal/testkit/golden"
@@ -20,6 +21,7 @@ func TestEncodings(t *testing.T) {
 	setLogReports(&heartbeat, []partitionReport{*report})
 	registration := Registration{
 		Static:      map[string]string{minISRKey: "2"},
+		Synced:      SyncedLogs{Epoch: 7, Topics: map[ident.TopicID]bool{{2}: true, {1}: true}},
 		StaticUsers: []config.StaticUser{{Name: "alice"}, {Name: "bob", YieldsToStored: true}},
 	}.Request()
 	golden.Check(t, golden.Encodings{
@@ -29,6 +31,7 @@ func TestEncodings(t *testing.T) {
 		"DeclareUsers":              golden.Sample[UserDeclaration]().Request().Body,
 		"users of a declaration":    golden.JSON[[]staterecord.Setting](),
 		"SettingsTag":               wire.TaggedField(&registration.UnknownTags, wire.SettingsTag),
+		"SyncedLogsTag":             wire.TaggedField(&registration.UnknownTags, wire.SyncedLogsTag),
 		"LogReportsTag":             wire.TaggedField(&heartbeat.UnknownTags, wire.LogReportsTag),
 	})
 }

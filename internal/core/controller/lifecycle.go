@@ -67,6 +67,7 @@ type Registration struct {
 	// PreviousEpoch is the broker epoch of the previous process if none of its writes can have been
 	// lost, and otherwise -1.
 	PreviousEpoch ident.BrokerEpoch
+	Synced        SyncedLogs // those that have lost nothing although PreviousEpoch is -1
 	Endpoints     []staterecord.Endpoint
 	Rack          string
 	LogDirs       []ident.DirectoryID
@@ -388,6 +389,7 @@ func (r Registration) Request() *kmsg.BrokerRegistrationRequest {
 	req.ClusterID = r.ClusterID
 	req.IncarnationID = r.Incarnation
 	req.PreviousBrokerEpoch = int64(r.PreviousEpoch)
+	r.Synced.addTo(req)
 	req.LogDirs = toArrays(r.LogDirs)
 	if r.Rack != "" {
 		req.Rack = &r.Rack
@@ -423,7 +425,7 @@ func (r Registration) Request() *kmsg.BrokerRegistrationRequest {
 
 // RegisteredSettings returns the part of a broker's static config that the controller needs.
 func RegisteredSettings(static map[string]string) map[string]string {
-	keys := []string{SessionTimeoutKey, config.BrokerFlushMessagesKey, minISRKey, config.RemoteStorageURLKey}
+	keys := []string{SessionTimeoutKey, minISRKey, config.RemoteStorageURLKey}
 	keys = append(keys, uncleanKey, config.UndeleteRetentionKey)
 	keys = append(keys, config.RestoredKeyNames()...) // they include the defaults of the config.RetentionKeys
 	settings := map[string]string{}

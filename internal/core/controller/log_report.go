@@ -26,6 +26,8 @@ type LogReport struct {
 	// Unverified reports that the log was written under metadata that the cluster has lost. Its epochs
 	// then say nothing about the records that it shares with other logs (docs/internals/set-aside.md).
 	Unverified bool
+	// AwaitsSync reports that the log belongs to a synced topic, and that its last records are not on disk yet.
+	AwaitsSync bool
 }
 
 // LogPosition names a prefix of a log. Two logs with the same position agree up to it (KIP-101).
@@ -98,8 +100,12 @@ func (r LogReport) isBetterThan(other LogReport) bool {
 // extends reports whether r has every record of other, and is better. If other is Unverified, its
 // epochs are only an estimate, here and in isBetterThan. As a follower, such a replica sets aside
 // the records that the leader lacks, so a wrong estimate deletes none.
+//
+// Records that await a sync do not count. They may have been committed without this replica, and
+// its election would make it the only member of the ISR.
 func (r LogReport) extends(other LogReport) bool {
-	return !r.Damaged && !r.Unverified && !r.lacks(other.Last) && r.isBetterThan(other)
+	isTrusted := !r.Damaged && !r.Unverified && !r.AwaitsSync
+	return isTrusted && !r.lacks(other.Last) && r.isBetterThan(other)
 }
 
 // compare orders the ends of logs. An empty log has no last epoch, but every offset below its end
@@ -128,6 +134,7 @@ const (
 
 	damagedFlag    = 1 << 0
 	unverifiedFlag = 1 << 1
+	awaitsSyncFlag = 1 << 2
 )
 
 // setLogReports adds reports to a heartbeat.
@@ -143,6 +150,9 @@ func setLogReports(req *kmsg.BrokerHeartbeatRequest, reports []partitionReport) 
 		}
 		if r.Unverified {
 			flags |= unverifiedFlag
+		}
+		if r.AwaitsSync {
+			flags |= awaitsSyncFlag
 		}
 		b = append(b, r.key.topic[:]...)
 		b = binary.BigEndian.AppendUint32(b, uint32(r.key.index))
@@ -175,6 +185,7 @@ func parseLogReports(req *kmsg.BrokerHeartbeatRequest) (map[partitionKey]partiti
 		flags := b[56]
 		r.Damaged = flags&damagedFlag != 0
 		r.Unverified = flags&unverifiedFlag != 0
+		r.AwaitsSync = flags&awaitsSyncFlag != 0
 		order = append(order, r.key)
 		reports[r.key] = r
 	}

@@ -2,11 +2,9 @@ package controller
 
 import (
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/config"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
@@ -230,7 +228,7 @@ func (b *changeBatch) recoverPartitions(reported []partitionKey) {
 
 // Elections counts the elections of a leader from outside the ISR.
 type Elections struct {
-	FromELR int64 // the leader has the log of an ELR member or a synced one, so no committed record was lost
+	FromELR int64 // the leader has the log of an ELR member, so no committed record was lost
 	Unclean int64 // committed records may have been lost
 }
 
@@ -252,7 +250,7 @@ func CountElections(im *metadata.Image, recs []staterecord.Record) (n Elections,
 		startsRecovery := c.Recovering == recoveryState(true)
 		repeatsRecovery := p.Recovering && !slices.Contains(p.ReassignmentAndELR().ELR, c.Leader)
 		isRecovery := startsRecovery || repeatsRecovery
-		if !isRecovery || electsSyncedLog(im, t, c) {
+		if !isRecovery {
 			n.FromELR++
 			continue
 		}
@@ -262,38 +260,4 @@ func CountElections(im *metadata.Image, recs []staterecord.Record) (n Elections,
 		}
 	}
 	return n, firstUnclean
-}
-
-// electsSyncedLog reports whether c ends a power loss of all in-sync replicas of a topic that syncs
-// every append. Such a topic has lost nothing.
-func electsSyncedLog(im *metadata.Image, t *metadata.Topic, c *staterecord.PartitionChange) bool {
-	p := t.Partitions[c.Partition]
-	if c.Unclean || p.Recovering { // a recovery of the quorum leaves that mark, and can lose synced records
-		return false
-	}
-	old := p.ReassignmentAndELR()
-	hasLostPower := len(old.ELR) == 0 && slices.Contains(old.LastKnownELR, c.Leader)
-	leader := im.Broker(c.Leader)
-	return hasLostPower && leader != nil && isSynced(im, leader, t.Name)
-}
-
-// isSynced reports whether b syncs every append to a topic. For an internal topic without a setting
-// of its own, it does so while any other topic is synced.
-func isSynced(im *metadata.Image, b *metadata.Broker, topic string) bool {
-	overrides := im.Config(metadata.Resource{Type: staterecord.TopicResource, Name: topic})
-	if value, ok := overrides[config.FlushMessagesKey]; ok {
-		return strings.TrimSpace(value) == "1"
-	}
-	value := strings.TrimSpace(brokerDefault(im, b, config.BrokerFlushMessagesKey))
-	if value == "1" || (value == "" && im.IsDurableByDefault()) {
-		return true
-	}
-	if ident.IsInternalTopic(topic) {
-		for t := range im.Topics() {
-			if !ident.IsInternalTopic(t.Name) && isSynced(im, b, t.Name) {
-				return true
-			}
-		}
-	}
-	return false
 }

@@ -79,22 +79,38 @@ func (c *partitionChange) avoidSuspects() {
 		return
 	}
 	if !c.canKeepLeader(v) {
-		for _, id := range c.replicas {
-			if slices.Contains(c.isr, id) && c.isFitToLead(id) {
-				c.leader = id
-				break
-			}
-		}
+		c.leader = c.successor(v)
 	}
-	if v.IsSick(c.leader) {
+	if v.IsSick(c.leader) && !v.IsOnlySlow(c.leader) {
 		return // it is the cause of its followers' trouble, or shares it
 	}
-	floor := c.leaderMinISR()
-	for _, id := range c.isr {
-		if len(c.isr) > floor && id != c.leader && !v.CanFollow(id, c.leader) {
+	slow := filter(c.isr, v.IsOnlySlow)
+	for _, id := range union(without(c.isr, slow), slow) { // if one must stay, it is one that works
+		if id != c.leader && !v.CanFollow(id, c.leader) && len(c.isr) > c.membersToDoWithout(id) {
 			c.isr = without(c.isr, []ident.BrokerID{id})
 		}
 	}
+}
+
+// membersToDoWithout returns how many other members the ISR needs to do without a replica that cannot follow.
+func (c *partitionChange) membersToDoWithout(id ident.BrokerID) int {
+	if c.batch.sessions.Verdict().IsOnlySlow(id) {
+		return max(c.leaderMinISR(), health.SlowMemberISRMin)
+	}
+	return c.leaderMinISR()
+}
+
+// successor returns the best member of the ISR to take over from the leader, or else the leader.
+func (c *partitionChange) successor(v health.Verdict) ident.BrokerID {
+	members := intersect(c.replicas, c.isr)
+	if fit := filter(members, c.isFitToLead); len(fit) > 0 {
+		return fit[0]
+	}
+	isLeaderBroken := v.IsSick(c.leader) && !v.IsOnlySlow(c.leader)
+	if slow := filter(members, v.IsOnlySlow); len(slow) > 0 && isLeaderBroken {
+		return slow[0]
+	}
+	return c.leader
 }
 
 // canKeepLeader reports whether the leader is healthy and enough followers reach it. If a link is
@@ -117,7 +133,7 @@ func (c *partitionChange) isFitToLead(id ident.BrokerID) bool {
 
 // mayJoin reports whether suspicion lets a replica return to the ISR. It does if the ISR needs it.
 func (c *partitionChange) mayJoin(id ident.BrokerID) bool {
-	return c.batch.sessions.Verdict().CanFollow(id, c.leader) || len(c.old.ISR) < c.leaderMinISR()
+	return c.batch.sessions.Verdict().CanFollow(id, c.leader) || len(c.old.ISR) < c.membersToDoWithout(id)
 }
 
 // leaderMinISR is the ISR size that the leader needs to accept writes. Brokers can differ in their

@@ -75,6 +75,7 @@ type record struct {
 	// found a problem.
 	probation probation
 	links     map[ident.BrokerID]*probation
+	pace      syncPace
 }
 
 // Verdict returns the result of the last Review. The caller must not modify it.
@@ -93,7 +94,7 @@ func (d *Detector) Reported(id ident.BrokerID, epoch ident.BrokerEpoch, encoded 
 		// Until then, this disk does not count as a fast one with which others are compared.
 		r.slowUntil = now + min(slowMemoryFactor*r.slowest, slowMemoryMax)
 	}
-	hasSymptom := report.waitsForDisk() || len(report.Unreachable) > 0
+	hasSymptom := report.waitsForDisk() || len(report.Unreachable) > 0 || report.Sync >= slowSyncMin || report.WasSlow
 	// Even a healthy report can matter: it may bring the wanted probe, or clear a suspect.
 	return hasSymptom || d.verdict.WantsProbe || len(d.verdict.Suspects) > 0
 }
@@ -109,6 +110,7 @@ func (d *Detector) record(id ident.BrokerID, epoch ident.BrokerEpoch, now time.D
 	d.records[id] = &record{
 		Broker:     Broker{ID: id, Epoch: epoch},
 		troubledAt: now,
+		pace:       syncPace{reviewedAt: now},
 		links:      make(map[ident.BrokerID]*probation),
 	}
 	return d.records[id]
@@ -132,6 +134,9 @@ func (d *Detector) Review(brokers []Broker, now time.Duration) (wait time.Durati
 		r.probation.update(cause != "", now)
 		if cause != "" {
 			r.cause = cause
+		}
+		if wantsProbe := r.reviewSyncs(witnesses, now); wantsProbe {
+			d.verdict.WantsProbe = true
 		}
 		r.reviewLinks(witnesses, now)
 		if s, ok := r.suspicion(unfenced, now); ok {
@@ -225,6 +230,9 @@ func (r *record) reviewLinks(witnesses []*record, now time.Duration) {
 // suspicion returns the suspicion against the broker itself or else against its links, if there is
 // one.
 func (r *record) suspicion(unfenced []*record, now time.Duration) (Suspect, bool) {
+	if r.pace.isSlow && !r.probation.symptom {
+		return Suspect{Broker: r.ID, Cause: SlowSyncs}, true
+	}
 	if r.probation.isSuspected(now) {
 		return Suspect{Broker: r.ID, Cause: r.cause, Recovering: !r.probation.symptom}, true
 	}

@@ -39,9 +39,13 @@ type Report struct {
 	// recent. A broker probes its disks only if the verdict asks for it.
 	Probe       time.Duration `json:"probe,omitempty"`
 	Unreachable []Outage      `json:"unreachable,omitempty"` // sorted by broker
+	// Sync is the quickest recent sync of the broker's slowest disk, or zero if that is unknown.
+	Sync time.Duration `json:"sync,omitempty"`
+	// WasSlow is set while the last verdict suspects the broker of SlowSyncs, so that a new controller does too.
+	WasSlow bool `json:"was_slow,omitempty"`
 }
 
-// Equal reports whether two reports are the same.
+// Equal reports whether two reports are the same, apart from what can wait for the next regular heartbeat.
 func (r Report) Equal(other Report) bool {
 	hasSameDisks := r.Disk == other.Disk && r.Saturated == other.Saturated && r.Probe == other.Probe
 	return hasSameDisks && slices.Equal(r.Unreachable, other.Unreachable)
@@ -84,11 +88,12 @@ type Cause string
 const (
 	Silent      Cause = "silent"      // the controller does not hear from the node
 	HungDisk    Cause = "hung_disk"   // its file operations are blocked or far slower than those of others
+	SlowSyncs   Cause = "slow_syncs"  // its disk works, but each sync takes far longer than those of others
 	Unreachable Cause = "unreachable" // some followers get no response from it
 )
 
 // Causes returns all causes.
-func Causes() []Cause { return []Cause{Silent, HungDisk, Unreachable} }
+func Causes() []Cause { return []Cause{Silent, HungDisk, SlowSyncs, Unreachable} }
 
 // Suspect is a broker that the controller suspects.
 type Suspect struct {
@@ -112,6 +117,9 @@ func (s Suspect) String() string {
 			"the disk of its metadata log", s.Broker)
 	case HungDisk:
 		return fmt.Sprintf("a disk of broker %d hangs or is far slower than those of the other brokers", s.Broker)
+	case SlowSyncs:
+		return fmt.Sprintf("broker %d syncs far more slowly than the other brokers, so writes wait for it only if "+
+			"they lack other replicas; check its disk. It gets its work back once its syncs stay quick", s.Broker)
 	}
 	return fmt.Sprintf("broker %d cannot be reached by its followers %v; check its inter-broker listener, its "+
 		"advertised.listeners and the network", s.Broker, s.From)
@@ -140,6 +148,16 @@ func (v Verdict) IsSick(id ident.BrokerID) bool {
 	s := v.Suspect(id)
 	return s != nil && s.Cause != Unreachable
 }
+
+// IsOnlySlow reports whether a sick broker does all its work, although slowly. An ISR keeps it rather than have
+// fewer than SlowMemberISRMin members, whatever min.insync.replicas allows.
+func (v Verdict) IsOnlySlow(id ident.BrokerID) bool {
+	s := v.Suspect(id)
+	return s != nil && s.Cause == SlowSyncs
+}
+
+// SlowMemberISRMin is the smallest ISR that does without a slow replica. Speed is not worth the last second copy.
+const SlowMemberISRMin = 2
 
 // CanFollow reports whether follower is fit to copy records from leader.
 func (v Verdict) CanFollow(follower, leader ident.BrokerID) bool {

@@ -107,6 +107,10 @@ func (m *Monitor) Observe(s Sample, now time.Time) {
 		Saturated:   slices.ContainsFunc(m.status.Disks, func(d DiskStatus) bool { return d.IsSaturated }),
 		Probe:       m.recentProbe(now),
 		Unreachable: m.observeLeaders(s, running, now),
+		WasSlow:     m.status.Report.WasSlow,
+	}
+	for _, d := range m.disks {
+		report.Sync = max(report.Sync, d.sync)
 	}
 	m.status.Report = report
 	m.status.Fetching = nil
@@ -203,9 +207,10 @@ func (m *Monitor) MayBeDeposed(p *metadata.Partition, hasController bool, now ti
 	return m.status.IsTroubled() || !hasController || slices.ContainsFunc(p.ISR, hasStoppedFetching)
 }
 
-// Answered records that the controller has accepted a heartbeat. If it returns true, the caller must
-// write to and sync each of its disks, and then call Probed.
-func (m *Monitor) Answered(v Verdict, now time.Time) (probe bool) {
+// Answered records that the controller has accepted a heartbeat of the broker self. If it returns true, the
+// caller must write to and sync each of its disks, and then call Probed.
+func (m *Monitor) Answered(self ident.BrokerID, v Verdict, now time.Time) (probe bool) {
+	m.status.Report.WasSlow = v.IsOnlySlow(self)
 	m.answeredAt = now
 	m.status.Verdict = v
 	m.status.CutOff = false

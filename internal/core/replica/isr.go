@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/moldau/moldau/internal/core/health"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
 )
@@ -208,7 +209,8 @@ func (l *Leader) dropStalledJoiners(brokers Brokers, now time.Time) {
 // isEligible reports whether f has free space, and whether its broker may join an ISR (KIP-841) and
 // is still the incarnation that fetched (KIP-903).
 func (l *Leader) isEligible(f *progress, brokers Brokers) bool {
-	if f.suspected && l.EnoughInSync() { // the controller regards it as unhealthy, and it is not needed
+	isNeeded := !l.EnoughInSync() || (f.onlySlow && len(l.cfg.InSync) < health.SlowMemberISRMin)
+	if f.suspected && !isNeeded { // the controller regards it as unhealthy
 		return false
 	}
 	b := brokers.Broker(f.id)

@@ -78,8 +78,12 @@ func (OS) OpenVolume(dir string) (Volume, error) { return openVolume(dir) }
 func (OS) FindDevice(dir string) Device { return findDevice(dir) }
 
 // RingBytes returns 64 MiB, which a small cloud volume reads in half a second, or less on a volume below 4 GiB.
+// It returns 0 for a file system in memory.
 func (OS) RingBytes(dir string) int64 {
 	const bytesMin, bytesMax, partsOfVolume = 64 << 10, 64 << 20, 64
+	if isInMemory(dir) {
+		return 0
+	}
 	total, _, err := space(dir)
 	if err != nil {
 		return bytesMax

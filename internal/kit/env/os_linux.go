@@ -130,6 +130,11 @@ func Preallocates(dir string) bool {
 	return unix.Statfs(dir, &st) == nil && st.Type == unix.XFS_SUPER_MAGIC
 }
 
+func isInMemory(dir string) bool {
+	var st unix.Statfs_t
+	return unix.Statfs(dir, &st) == nil && (st.Type == unix.TMPFS_MAGIC || uint32(st.Type) == unix.RAMFS_MAGIC)
+}
+
 // Preallocated returns the bytes that a file occupies beyond its end, apart from the rest of its last
 // block.
 func Preallocated(info fs.FileInfo) int64 {

@@ -25,5 +25,7 @@ func findDevice(string) Device { return nil }
 // Preallocates returns false. On Linux it recognizes XFS, which reserves space for growing files.
 func Preallocates(string) bool { return false }
 
+func isInMemory(string) bool { return false }
+
 // Preallocated returns 0. On Linux it returns the space that a file occupies beyond its end.
 func Preallocated(fs.FileInfo) int64 { return 0 }

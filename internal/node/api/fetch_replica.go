@@ -68,6 +68,7 @@ func (f *fetchOp) readForFollower(
 		Brokers:     f.handlers.Metadata.Image(),
 		DiskFull:    entry.MaxBytes == 0,                       // that is how a follower reports it
 		Suspected:   f.handlers.isSuspectedFollower(f.replica), // the controller regards it as unhealthy
+		OnlySlow:    f.handlers.Health != nil && f.handlers.Health.Status().Verdict.IsOnlySlow(f.replica),
 	}
 	req := f.reader.ReadRequest(positionOf(entry))
 	req.Replica = &from

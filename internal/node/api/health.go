@@ -9,6 +9,8 @@ import (
 
 	"github.com/moldau/moldau/internal/core/health"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/node/listener/server"
+	"github.com/moldau/moldau/internal/proto/adminop"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -17,6 +19,8 @@ import (
 type Health interface {
 	// Status has the broker's own Report, and the controller's Verdict on all unfenced brokers.
 	Status() *health.Status
+	// DiskStatus describes the disk of a log directory.
+	DiskStatus(dir string) health.DiskStatus
 	// Fetched records a follower's fetch, which may wait until the time end.
 	Fetched(follower ident.BrokerID, end time.Time)
 	// MayBeDeposed reports whether another replica may have led p without this broker's knowledge.
@@ -34,9 +38,9 @@ func (h *Handlers) isSuspectedFollower(id ident.BrokerID) bool {
 
 // suspects lists the brokers that the controller regards as unhealthy, and this one if its disk
 // hangs. This broker can be listed twice, and the tools then use the later entry.
-func (h *Handlers) suspects() (all []wire.Suspect) {
+func (h *Handlers) suspects(c *server.Call, _ adminop.None) (all []wire.Suspect, _ error) {
 	if h.Health == nil {
-		return nil
+		return nil, nil
 	}
 	const hung = "has a disk that hangs"
 	status := h.Health.Status()
@@ -57,7 +61,29 @@ func (h *Handlers) suspects() (all []wire.Suspect) {
 		message := fmt.Sprintf("broker %d %s", self, hung)
 		all = append(all, wire.Suspect{Broker: int32(self), Message: message, Disability: hung})
 	}
-	return all
+	for i, s := range all {
+		if s.Broker == int32(self) && s.Disability == hung {
+			all[i].Replicas = h.replicasOnSlowDisks(c)
+		}
+	}
+	return all, nil
+}
+
+// replicasOnSlowDisks returns wire.Suspect.Replicas, with the topics that the caller may describe.
+func (h *Handlers) replicasOnSlowDisks(c *server.Call) map[string][]int32 {
+	affected := map[string][]int32{}
+	hasOthers := false
+	for _, p := range h.Partitions.All() {
+		if !h.Health.DiskStatus(p.LogDir().Path).IsSlow {
+			hasOthers = true
+		} else if h.canSeeTopic(c, p.Name.Topic) {
+			affected[p.Name.Topic] = append(affected[p.Name.Topic], p.Name.Partition)
+		}
+	}
+	if !hasOthers || len(affected) == 0 {
+		return nil
+	}
+	return affected
 }
 
 // routingImage returns the metadata from which clients learn the leaders. A broker cannot apply

@@ -42,7 +42,7 @@ var operations = []anyOperation{
 	operation[adminop.None, []wire.Suspect]{
 		op:     adminop.ListSuspects,
 		needs:  permissions{cluster: allOf(access.Describe)},
-		handle: report((*Handlers).suspects),
+		handle: (*Handlers).suspects,
 	},
 	operation[adminop.None, []wire.StorageProblem]{
 		op:     adminop.ListStorageProblems,

@@ -3,7 +3,7 @@
 package broker
 
 import (
-	"slices"
+	"fmt"
 	"strings"
 	"syscall"
 	"testing"
@@ -16,9 +16,11 @@ import (
 	"github.com/moldau/moldau/internal/client/undelete"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/staterecord"
 	"github.com/moldau/moldau/internal/proto/wire"
 	"github.com/moldau/moldau/internal/store/journal"
+	"github.com/moldau/moldau/internal/store/logdir"
 	"github.com/moldau/moldau/internal/testkit/machine"
 )
 
@@ -196,7 +198,91 @@ func TestReplicasRepairWhatADamagedJournalHeld(t *testing.T) {
 		if !health.Healthy || len(health.Warnings) != 1 || !strings.Contains(health.Warnings[0], "journal") {
 			t.Errorf("health: %+v", health)
 		}
+
+		disk := c.node(victim).Disk
+		entries, err := disk.ReadDir(machine.DataDir)
+		c.must(err)
+		for _, e := range entries {
+			if logdir.IsDamagedRing(e.Name()) {
+				c.must(disk.Remove(machine.DataDir + "/" + e.Name()))
+			}
+		}
+		<-time.After(15 * time.Second)
+		if health, err := c.admin.Health(c.context()); err != nil || len(health.Warnings) > 0 {
+			t.Errorf("after the ring was deleted: %+v, %v", health, err)
+		}
 	})
+}
+
+func TestAnyTwoNodesServeAfterAPowerLoss(t *testing.T) {
+	withUndoCluster(t, 3, nil, func(c *undoCluster) {
+		c.createTopic("t", 1, 3, "min.insync.replicas=2")
+		var want []string
+		for _, absent := range c.ids() {
+			want = append(want, fmt.Sprint(absent))
+			c.produce("t", fmt.Sprint(absent))
+			others := c.otherThan(absent)
+			for _, id := range c.ids() {
+				c.powerOff(id)
+			}
+			c.start(others...)
+			c.awaitISR("t", 0, 2)
+			c.await("the records are committed", func() bool {
+				return int(c.replicaOn(c.leader("t", 0), "t").HighWatermark()) == len(want)
+			})
+			c.start(absent)
+			c.awaitISR("t", 0, 3)
+			c.expectRecords("t", want...)
+		}
+	})
+}
+
+// The absent node has the only copy of the records.
+func TestNodesThatCannotVouchWaitForTheThird(t *testing.T) {
+	for name, isJournalLost := range map[string]bool{"journals lost": true, "topic not synced": false} {
+		t.Run(name, func(t *testing.T) {
+			withUndoCluster(t, 3, nil, func(c *undoCluster) {
+				c.createTopic("other", 1, 3, "min.insync.replicas=2")
+				configs := []string{"min.insync.replicas=2"}
+				if !isJournalLost {
+					configs = append(configs, unsynced)
+				}
+				c.createTopic("t", 1, 3, configs...)
+				c.produce("t", "a", "b")
+				c.kill(3)
+				for _, id := range c.running() {
+					c.powerOff(id)
+					if isJournalLost {
+						c.must(c.node(id).Disk.Remove(machine.DataDir + "/" + journal.StateName))
+					}
+				}
+				c.start(1, 2)
+				<-time.After(time.Minute)
+				if p := c.broker(1).cluster.Image().Topic("t").Partitions[0]; p.Leader != ident.NoBroker {
+					t.Fatalf("broker %d leads", p.Leader)
+				}
+				c.start(3)
+				c.expectRecords("t", "a", "b")
+			})
+		})
+	}
+}
+
+func TestDeletedJournalIsReplaced(t *testing.T) {
+	for _, name := range []string{journal.RingName, journal.StateName} {
+		withUndoCluster(t, 1, nil, func(c *undoCluster) {
+			c.createTopic("t", 1, 1)
+			c.produce("t", "a")
+			c.must(c.node(1).Disk.Remove(machine.DataDir + "/" + name))
+			<-time.After(15 * time.Second)
+			c.produce("t", "b")
+			c.cutAllPower()
+			c.expectRecords("t", "a", "b")
+			if c.countLogged(replayMessage) == 0 || len(c.broker(1).logs.JournalWarnings()) > 0 {
+				t.Errorf("without %s, no new journal was replayed", name)
+			}
+		})
+	}
 }
 
 func TestHealthAndDescribeNameTopicsThatOptOut(t *testing.T) {
@@ -224,40 +310,26 @@ func TestHealthNamesABrokerThatOptsOut(t *testing.T) {
 	})
 }
 
-// The previous release would ignore a journal, so it must hold nothing while a node can still go back.
-func TestFinalizingTheUpgradeMakesTopicsDurable(t *testing.T) {
+func TestUpgradedClusterIsDurableBeforeItIsFinalized(t *testing.T) {
 	withUndoCluster(t, 1, nil, func(c *undoCluster) {
 		c.activeController().cluster.Change(func(*metadata.Image) []staterecord.Record {
 			return []staterecord.Record{&staterecord.FeatureLevel{Name: wire.MoldauVersionFeature, Level: 1}}
 		}, c.must)
 		c.createTopic("t", 1, 1)
-		c.createTopic("ledger", 1, 1, "flush.messages=1")
 		c.restart(1)
-		c.produce("ledger", "a")
+		settle()
 		c.produce("t", "a")
-		if _, err := c.node(1).Disk.Stat(machine.DataDir + "/" + journal.StateName); err == nil {
-			t.Error("the journal is in use")
+		c.cutAllPower()
+		c.expectRecords("t", "a")
+		if c.countLogged(replayMessage) == 0 {
+			t.Error("the record was not in the journal")
 		}
-		if log := c.replicaOn(1, "t").Log(); log.Durable() == log.End() {
-			t.Error("the default has changed")
-		}
-		health, err := c.admin.Health(c.context())
-		c.must(err)
-		isNoted := slices.ContainsFunc(health.Notes, func(s string) bool { return strings.Contains(s, "power loss") })
-		if !health.Healthy || len(health.Warnings) > 0 || !isNoted {
-			t.Errorf("health: %+v", health)
-		}
+		c.expectNotes(c.client())
+		c.awaitMetric("moldau_upgrade_unfinished", 1)
 
 		rises, err := c.admin.PlanFinalization(c.context())
 		c.must(err)
 		c.must(c.admin.FinalizeUpgrade(c.context(), rises))
-		c.expectNotes(c.client())
-		settle()
-		c.produce("t", "b")
-		c.cutAllPower()
-		c.expectRecords("t", "a", "b")
-		if c.countLogged(replayMessage) == 0 {
-			t.Error("the record was not in the journal")
-		}
+		c.awaitMetric("moldau_upgrade_unfinished", 0)
 	})
 }

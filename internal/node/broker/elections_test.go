@@ -15,6 +15,8 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/store/journal"
+	"github.com/moldau/moldau/internal/testkit/machine"
 )
 
 // All machines reboot, and only one follower's disk has kept the records.
@@ -178,7 +180,7 @@ func TestEmptyDiskIsNotElected(t *testing.T) {
 // The brokers stop one by one, and the last does not return with the others.
 func TestElectionStopsWaitingForAnAbsentBroker(t *testing.T) {
 	const absent, eligible, behind = ident.BrokerID(2), ident.BrokerID(3), ident.BrokerID(4)
-	for _, fault := range []string{"none", "older disk", "power loss"} {
+	for _, fault := range []string{"none", "older disk", "power loss", "power loss and no journal"} {
 		synctest.Test(t, func(t *testing.T) {
 			c := startBrokersOnlyCluster(t)
 			c.createTopic("t", 1, 3, "min.insync.replicas=2")
@@ -187,9 +189,15 @@ func TestElectionStopsWaitingForAnAbsentBroker(t *testing.T) {
 			c.stop(behind)
 			c.produce("t", "b")
 			time.Sleep(time.Second) // the follower learns the high watermark
-			if fault == "power loss" {
+			switch fault {
+			case "power loss":
 				c.powerOff(eligible)
-			} else {
+			case "power loss and no journal":
+				c.powerOff(eligible)
+				if err := c.node(eligible).Disk.Remove(machine.DataDir + "/" + journal.RingName); err != nil {
+					t.Fatal(err)
+				}
+			default:
 				c.stop(eligible)
 			}
 			c.awaitISR("t", 0, 1)
@@ -207,7 +215,7 @@ func TestElectionStopsWaitingForAnAbsentBroker(t *testing.T) {
 				}
 			}
 			expectLeaderAfter(25*time.Second, false)
-			expectLeaderAfter(10*time.Second, fault != "power loss")
+			expectLeaderAfter(10*time.Second, fault != "power loss and no journal")
 			c.start(absent)
 			c.awaitISR("t", 0, 3)
 			if fault == "older disk" {

@@ -36,6 +36,7 @@ func (b *Broker) createHealth() {
 		Disks:               disks,
 		DiskTimer:           b.diskTimer,
 		Overdue:             func() []health.Outage { return b.fetchers.Overdue() },
+		TakeQuickestSync:    func(dir string) time.Duration { return b.logs.TakeQuickestSync(dir) },
 		ProbeDisks:          b.probeDisks,
 		Dial:                b.dialBroker,
 		CloseBlockedClients: func() { b.server.CloseBlockedClients(blockedClientsAfter) },
@@ -58,9 +59,11 @@ func (b *Broker) probeDisks() {
 	var timedFS env.FS = b.diskTimer // reports its slowest operation to the health monitor
 	for _, dir := range b.config.LogDirs {
 		name := filepath.Join(dir, probeFile)
+		start := b.env.Clock.Now()
 		if f, err := timedFS.Create(name); err == nil {
-			_, _ = f.WriteAt([]byte{0}, 0)
-			_ = f.Sync()
+			if _, err := f.WriteAt([]byte{0}, 0); err == nil && f.Sync() == nil {
+				b.logs.NoteSync(dir, b.env.Clock.Now().Sub(start))
+			}
 			_ = f.Close()
 		}
 		_ = timedFS.Remove(name) // also one that a crash has left

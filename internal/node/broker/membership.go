@@ -63,6 +63,7 @@ func (b *Broker) register(ctx context.Context) error {
 		Broker:         b.config.NodeID,
 		Incarnation:    b.incarnation,
 		PreviousEpoch:  b.logs.PreviousEpoch(), // -1 if writes of the previous run may be lost
+		Synced:         b.logs.SyncedLogs(),
 		Rack:           b.config.Rack,
 		LogDirs:        b.logs.DirectoryIDs(),
 		Static:         b.staticConfig,
@@ -152,6 +153,7 @@ func (b *Broker) reportLog(topic *metadata.Topic, index int32) (controller.LogRe
 	// An unverified log was written under metadata that the cluster has lost, and has neither led
 	// nor matched a leader since.
 	report.Unverified = p.Unverified()
+	report.AwaitsSync = p.AwaitsSync()
 	return report, true
 }
 

@@ -103,6 +103,12 @@ func (b Batch) CRC() uint32 { return binary.BigEndian.Uint32(b[crcAt:]) }
 // on.
 func (b Batch) CRCValid() bool { return b.CRC() == crc32.Checksum(b[attributesAt:], castagnoli) }
 
+// BeginCRC returns the checksum of the header, for a batch whose records arrive in pieces.
+func (b Batch) BeginCRC() uint32 { return crc32.Checksum(b[attributesAt:HeaderLen], castagnoli) }
+
+// ContinueCRC adds the next bytes of the records to a checksum from BeginCRC.
+func ContinueCRC(crc uint32, records []byte) uint32 { return crc32.Update(crc, castagnoli, records) }
+
 func (b Batch) attributes() int16 { return b.i16(attributesAt) }
 
 // Codec is the compression of the records.

@@ -17,6 +17,8 @@ type Suspect struct {
 	Message string `json:"message"` // a sentence that names the broker
 	// Disability completes "broker N ..." if the broker cannot serve its replicas, and is otherwise empty.
 	Disability string `json:"disability,omitempty"`
+	// Replicas limits Disability to some partitions, by topic, if the broker has others on a disk that works.
+	Replicas map[string][]int32 `json:"replicas,omitzero"`
 }
 
 // A StorageCondition is the kind of a StorageProblem.

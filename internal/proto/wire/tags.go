@@ -59,6 +59,8 @@ const (
 	// SettingsTag of BrokerRegistration holds a line "name=value" for each of the broker's static
 	// settings that the controller needs.
 	SettingsTag = 10000
+	// SyncedLogsTag of BrokerRegistration holds controller.SyncedLogs.
+	SyncedLogsTag = 10001
 	// LogReportsTag of BrokerHeartbeat holds the controller.LogReport of some partitions.
 	LogReportsTag = 10000
 	// HealthTag of BrokerHeartbeat holds a health.Report, and in the response a health.Verdict.

@@ -15,6 +15,8 @@ type batchValidator struct {
 	base  moldau.Offset     // of the segment
 	next  moldau.Offset     // minimum base offset of the next batch
 	epoch ident.LeaderEpoch // the highest so far; a batch without an epoch has a negative one
+	// knownEnd is an offset at which the log or a segment once ended, or 0.
+	knownEnd moldau.Offset
 }
 
 // checkOrder returns an invalidBatchError if the batch with header h cannot follow the preceding
@@ -25,10 +27,20 @@ func (v batchValidator) checkOrder(h record.Batch) error {
 		return invalidBatchError{fmt.Sprintf("offset %d is below the expected minimum %d", h.BaseOffset(), v.next)}
 	case h.LastOffset()-v.base > MaxRelativeOffset: // an index stores relative offsets in 31 bits
 		return invalidBatchError{fmt.Sprintf("offset %d is too far from the segment's base offset", h.LastOffset())}
+	case v.hasJumpedOverEnd(h):
+		return invalidBatchError{fmt.Sprintf("offset %d should be %d, to fit the end offset %d",
+			h.BaseOffset(), v.next, v.knownEnd)}
 	case h.LeaderEpoch() >= 0 && h.LeaderEpoch() < v.epoch:
 		return invalidBatchError{fmt.Sprintf("leader epoch %d follows higher epoch %d", h.LeaderEpoch(), v.epoch)}
 	}
 	return nil
+}
+
+// hasJumpedOverEnd reports whether a gap precedes h without which it would end at knownEnd. No CRC covers a base
+// offset, and the last batch has no successor with which it could overlap. The gaps of compaction never match,
+// because a log ends only at the end of a batch, and is compacted only below that.
+func (v batchValidator) hasJumpedOverEnd(h record.Batch) bool {
+	return h.BaseOffset() > v.next && v.next+moldau.Offset(h.LastOffsetDelta())+1 == v.knownEnd
 }
 
 // isImplausible is a cheap filter for the byte-by-byte search for a batch after corrupt data. It

@@ -47,6 +47,7 @@ func newCleanedSegment(l *Log, old []*segment, opt *CompactionOptions) *cleanedS
 		seg: newSegment(l.fsys, l.dir, old[0].base),
 	}
 	c.seg.indexNames = cleanedNames
+	c.seg.awaitsName.Store(true)
 	c.seg.clearIndexes()
 	for _, s := range old {
 		c.seg.createdMs = max(c.seg.createdMs, s.createdMs)
@@ -326,6 +327,7 @@ func (c *cleanedSegment) swapFiles() error {
 	for i, f := range c.files() {
 		f.SetName(path + exts[i])
 	}
+	c.seg.awaitsName.Store(false)
 	c.unpin()
 	for _, s := range c.old {
 		s.drop()

@@ -176,7 +176,7 @@ func TestInvalidIndexEntryKeepsATransactionOpen(t *testing.T) {
 			overwriteFirstSegment(t, o, indexExt, offsetEntryLen, offsetIndex.append(nil, indexEntry{rel: 2, pos: int32(pos)}))
 			l := mustOpenLog(t, o)
 			expectOpenTxns(t, l, txnStarts{7: 2})
-			if _, err := l.Read(2, 1<<20, 8, true); !errors.Is(err, ErrCorrupt) {
+			if _, err := l.Read(3, 1<<20, 8, true); !errors.Is(err, ErrCorrupt) {
 				t.Errorf("the read returns %v, want ErrCorrupt", err)
 			}
 			mustTruncate(t, l, 7)

@@ -352,8 +352,8 @@ func (c *Compaction) yieldCPUIfLarge(b record.Batch) {
 // Step renames the files. If retention has deleted a segment of the group, Commit discards the new
 // segment.
 //
-// Commit returns ErrClosed, ErrPoisoned, ErrTruncated or, during a backup, ErrPinned. The caller
-// must then call Abandon.
+// Commit returns ErrClosed, ErrPoisoned, ErrTruncated, ErrJournaled or, during a backup, ErrPinned. The
+// caller must then call Abandon.
 func (c *Compaction) Commit() error {
 	if err := c.log.checkWritable(); err != nil {
 		return fmt.Errorf("compact: %w", err)
@@ -363,6 +363,9 @@ func (c *Compaction) Commit() error {
 	}
 	if c.log.Pinned() {
 		return fmt.Errorf("compact log %v: %w", c.log.partition, ErrPinned)
+	}
+	if err := c.log.checkReleased(c.out.old); err != nil {
+		return err
 	}
 	isReplaced := c.log.replaceSegments(c.out)
 	if !isReplaced {

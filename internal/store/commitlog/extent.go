@@ -18,8 +18,8 @@ import (
 // records durable before the segment is synced. After a crash, Restore writes them back before the log is
 // opened, so that recovery finds the files as if they had been synced.
 //
-// An extent is valid only as long as the log has changed by appends alone. The journal must forget it
-// before a truncation or a compaction.
+// An extent is valid only as long as the log has changed by appends alone. A truncation or a compaction
+// therefore fails with ErrJournaled until the journal has forgotten it.
 type Extent struct {
 	Segment  moldau.Offset // the base offset
 	Position int64         // in the segment's file
@@ -68,11 +68,30 @@ func (l *Log) ReadTail(buf []byte) (Tail, bool) {
 	return t, true
 }
 
-// MarkDurable records that a journal has made t durable. It may be called from any goroutine.
-func (l *Log) MarkDurable(t Tail) {
+// MarkDurable records that a journal has made t durable, in the commit with the given sequence number. It may be
+// called from any goroutine.
+func (l *Log) MarkDurable(t Tail, commit uint64) {
+	t.segment.commitsEnd.Store(int64(commit) + 1)
 	// A truncation replaces the segment, so a late call does not count for the records that follow it.
 	t.segment.markDurable(boundary{next: t.End, pos: t.Position + int64(len(t.Batches))})
 	raise(&l.bytesDurable, t.bytesAppended)
+}
+
+// MarkReleased records that no replay will apply the log's extents of the commits before end. It may be called from
+// any goroutine.
+func (l *Log) MarkReleased(end uint64) { raise(&l.releasedCommitsEnd, int64(end)) }
+
+// ErrJournaled refuses a change after which a replay of the journal could bring removed records back.
+var ErrJournaled = errors.New("the journal has not released the segment")
+
+// checkReleased must precede each change of segs other than an append or their deletion by retention.
+func (l *Log) checkReleased(segs []*segment) error {
+	for _, s := range segs {
+		if s.commitsEnd.Load() > l.releasedCommitsEnd.Load() {
+			return fmt.Errorf("change segment %d of log %v: %w", s.base, l.partition, ErrJournaled)
+		}
+	}
+	return nil
 }
 
 func (s *segment) markDurable(end boundary) {

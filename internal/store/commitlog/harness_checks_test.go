@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/ident"
@@ -118,6 +119,11 @@ func (h *harness) checkRegion(r Region, at moldau.Offset, maxBytes int, upTo mol
 			return errors.New("got bytes, want an empty region")
 		}
 		return nil
+	}
+	if r.Len > 0 {
+		if err := r.NewCheck(time.Time{}).Verify(got); err != nil {
+			return err
+		}
 	}
 	n := 0
 	for _, e := range want {

@@ -30,6 +30,8 @@ type Inspector struct {
 	// Read, if not nil, is called with the size of each valid batch read. Its error aborts the
 	// inspection.
 	Read func(n int64) error
+	// KnownEnd, if not 0, is an offset at which the log or the segment once ended, such as the recovery point.
+	KnownEnd moldau.Offset
 }
 
 // Segment scans the first size bytes of a segment file. It calls fn with each valid batch and its
@@ -44,7 +46,7 @@ func (in *Inspector) Segment(
 	fn func(pos int64, b record.Batch) error,
 	onCorrupt func(CorruptRange) error,
 ) (moldau.Offset, ident.LeaderEpoch, error) {
-	validator := batchValidator{base: base, next: base, epoch: epoch}
+	validator := batchValidator{base: base, next: base, epoch: epoch, knownEnd: in.KnownEnd}
 	sc := &in.scanner
 	for sc.reset(f, 0, size); ; {
 		b, err := in.checkWithLookahead(validator)

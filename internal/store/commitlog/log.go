@@ -71,11 +71,13 @@ type Log struct {
 
 	// These fields say what is durable.
 	recoveryPoint atomic.Int64
-	durableTxnEnd atomic.Int64                 // transactions that began below it have durable markers
-	bytesAppended atomic.Int64                 // bytes appended since Open
-	bytesDurable  atomic.Int64                 // the part of them that is flushed or marked durable
-	resumeExtent  atomic.Pointer[resumeExtent] // how much of the active segment recovery may skip, or nil
-	dirDirty      atomic.Bool                  // the directory has unsynced entries
+	durableTxnEnd atomic.Int64 // transactions that began below it have durable markers
+	bytesAppended atomic.Int64 // bytes appended since Open
+	bytesDurable  atomic.Int64 // the part of them that is flushed or marked durable
+	// releasedCommitsEnd is the sequence number before which no commit of the journal counts for this log.
+	releasedCommitsEnd atomic.Int64
+	resumeExtent       atomic.Pointer[resumeExtent] // how much of the active segment recovery may skip, or nil
+	dirDirty           atomic.Bool                  // the directory has unsynced entries
 	// The sizes of the transaction indexes are saved in a file, so that recovery notices a lost
 	// index. txnSizesStale is set while that file is outdated.
 	txnSizesStale atomic.Bool

@@ -1,6 +1,7 @@
 package commitlog
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -24,6 +25,9 @@ type Region struct {
 	Len    int   // in bytes; 0 if empty
 	// Next is the offset at which the next read should start.
 	Next moldau.Offset
+
+	previousEnd moldau.Offset // of the batch before it, or noOffset if that is unknown
+	segmentEnd  boundary      // at the time of the read
 }
 
 // File returns the segment file, or nil for an empty region. Use it only for positional reads.
@@ -210,11 +214,19 @@ func (l *Log) readSegment(
 	if to.pos <= from.pos {
 		return Region{Next: at}, nil
 	}
-	return Region{seg: s, sealed: i < len(v.segs)-1, Pos: from.pos, Len: int(to.pos - from.pos), Next: to.next}, nil
+	return Region{
+		seg:         s,
+		sealed:      i < len(v.segs)-1,
+		Pos:         from.pos,
+		Len:         int(to.pos - from.pos),
+		Next:        to.next,
+		previousEnd: from.next,
+		segmentEnd:  end,
+	}, nil
 }
 
 // locate returns the position of the first batch in segment i whose last offset is >= at, or the
-// end of the segment.
+// end of the segment. The boundary's offset is the end of the preceding batch.
 func (l *Log) locate(v *view, i int, at moldau.Offset, end boundary, buf *readBuffer) (boundary, error) {
 	s := v.segs[i]
 	if at >= end.next {
@@ -227,13 +239,14 @@ func (l *Log) locate(v *view, i int, at moldau.Offset, end boundary, buf *readBu
 		// The tail has the boundaries of the latest batches in memory. find returns the last one
 		// that matches, and ignores those above its first argument, which were appended meanwhile.
 		if b, ok := v.tail.find(end.next, func(b boundary) bool { return b.next <= at }); ok {
-			return boundary{next: at, pos: b.pos}, nil
+			return b, nil
 		}
 	}
 	rel := int32(at - s.base) // index entries hold relative offsets
 	// The search starts at guess, a fraction of the index.
 	guess := float64(rel) / float64(max(end.next-s.base, 1))
-	e, indexed, err := s.offsets.search(s.fsys, buf.index[:], guess, func(e indexEntry) bool { return e.rel <= rel })
+	// The walk begins before the wanted batch, so that it notices if the base offset of that has been lowered.
+	e, indexed, err := s.offsets.search(s.fsys, buf.index[:], guess, func(e indexEntry) bool { return e.rel < rel })
 	if err != nil {
 		return boundary{}, err
 	}
@@ -242,24 +255,23 @@ func (l *Log) locate(v *view, i int, at moldau.Offset, end boundary, buf *readBu
 		return boundary{}, errIndexMismatch(s, e)
 	}
 	// The index entry says that the batch at byte e.pos ends at or below relative offset e.rel.
-	b := boundary{next: at, pos: int64(e.pos)}
-	indexMatches := true
+	b := boundary{next: s.base, pos: int64(e.pos)}
+	var mismatch error
 	err = buf.walkHeaders(s, b.pos, end, func(pos int64, h record.Batch) bool {
-		if indexed && pos == int64(e.pos) && h.LastOffset() > s.base+moldau.Offset(e.rel) {
-			indexMatches = false
+		switch {
+		case indexed && pos == int64(e.pos) && h.LastOffset() > s.base+moldau.Offset(e.rel):
+			mismatch = errIndexMismatch(s, e)
+		case h.BaseOffset() < b.next:
+			mismatch = wrapSegmentError(s, pos, fmt.Errorf("%w: offset %d follows offset %d",
+				ErrCorrupt, h.BaseOffset(), b.next-1))
+		}
+		if mismatch != nil || h.LastOffset() >= at {
 			return false
 		}
-		b.pos = pos
-		if h.LastOffset() >= at {
-			return false
-		}
-		b.pos += int64(h.Size())
+		b = boundary{next: h.LastOffset() + 1, pos: pos + int64(h.Size())}
 		return true
 	})
-	if !indexMatches {
-		err = errIndexMismatch(s, e)
-	}
-	return b, err
+	return b, cmp.Or(mismatch, err)
 }
 
 // lastBoundaryWithin returns the last batch boundary after from that is at or before byte limit.

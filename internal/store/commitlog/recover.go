@@ -303,7 +303,7 @@ func (r *recoverer) recoverSegments() error {
 		case last && r.clean:
 			// Resume points, if there are any, list the aborted transactions of s, and so reveal a
 			// transaction index that has lost entries.
-			err := errors.Join(s.loadActive(&r.scanner), r.resumePoints.checkAborted(s))
+			err := errors.Join(s.loadActive(&r.scanner, r.knownEnd()), r.resumePoints.checkAborted(s))
 			if err == nil {
 				continue
 			}
@@ -391,6 +391,15 @@ func (r *recoverer) reconcileResumePoints() error {
 func (r *recoverer) crcFrom() moldau.Offset {
 	if r.clean {
 		return checkAllCRCs // a scan after a clean shutdown means that something is wrong
+	}
+	return r.recoveryPoint
+}
+
+// knownEnd returns an offset at which the log once ended, or 0. Only RequireComplete promises that it was not
+// truncated below that since.
+func (r *recoverer) knownEnd() moldau.Offset {
+	if !r.requireComplete {
+		return 0
 	}
 	return r.recoveryPoint
 }
@@ -540,7 +549,8 @@ func (r *recoverer) scan(s *segment, crcFrom moldau.Offset) (valid bool, err err
 	}
 	r.firstScanned = min(r.firstScanned, s.base)
 	for {
-		h, err := batchValidator{base: s.base, next: s.next, epoch: r.epoch}.check(sc, crcFrom)
+		validator := batchValidator{base: s.base, next: s.next, epoch: r.epoch, knownEnd: r.knownEnd()}
+		h, err := validator.check(sc, crcFrom)
 		if errors.Is(err, io.EOF) {
 			return true, nil
 		}

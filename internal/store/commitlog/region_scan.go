@@ -44,6 +44,9 @@ func (l *Log) ScanRegion(r Region, needsRecords, fn func(record.Batch) bool) err
 func (r Region) Slice(from, to int, next moldau.Offset) Region {
 	must.True(0 <= from && from < to && to <= r.Len, "bytes %d to %d of a region of %d", from, to, r.Len)
 	r.Retain()
+	if from > 0 {
+		r.previousEnd = noOffset
+	}
 	r.Pos += int64(from)
 	r.Len = to - from
 	r.Next = next

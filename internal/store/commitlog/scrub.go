@@ -32,6 +32,9 @@ func (l *Log) Scrub(in *Inspector, from moldau.Offset) (ScrubResult, bool, error
 		if s.base < from || res.Bytes == 0 {
 			continue
 		}
+		if s.awaitsName.Load() {
+			continue // compaction has just written it, and its name still leads to its predecessor
+		}
 		f, err := l.fsys.Open(s.path + logExt)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue // deleted or replaced concurrently
@@ -39,7 +42,7 @@ func (l *Log) Scrub(in *Inspector, from moldau.Offset) (ScrubResult, bool, error
 		if err != nil {
 			return res, true, err
 		}
-		bad, err := scrubFile(in, f, s, res.Bytes)
+		bad, err := scrubFile(in, f, s, v.bounds(i))
 		if l.closed.Load() || !slices.Contains(l.view.Load().segs, s) {
 			bad, err = nil, nil // f may be another file, or may have been truncated
 		}
@@ -70,7 +73,9 @@ func mergeCorruptRanges(earlier, found []CorruptRange) []CorruptRange {
 	return slices.CompactFunc(all, func(a, b CorruptRange) bool { return a.From == b.From })
 }
 
-func scrubFile(in *Inspector, f env.File, s *segment, size int64) (found []CorruptRange, err error) {
+func scrubFile(in *Inspector, f env.File, s *segment, end boundary) (found []CorruptRange, err error) {
+	size := end.pos
+	in.KnownEnd = end.next
 	fileSize, err := f.Size()
 	if err != nil {
 		return nil, err
@@ -96,9 +101,7 @@ func scrubFile(in *Inspector, f env.File, s *segment, size int64) (found []Corru
 }
 
 // TrimAtCorruption shortens r, a byte range of a segment file, so that it ends before the first
-// range that Scrub found corrupt. The result takes over r's reference. This is needed because the
-// broker sends regions without reading them, and some clients, such as librdkafka by default, do
-// not check CRCs.
+// range that Scrub or a RegionCheck found corrupt. The result takes over r's reference.
 //
 // If r begins in a corrupt range, TrimAtCorruption releases r and returns ErrCorrupt.
 func (r Region) TrimAtCorruption() (Region, error) {

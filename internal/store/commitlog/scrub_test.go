@@ -7,6 +7,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/record"
 	. "github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -123,5 +124,40 @@ func TestAbortedScrubKeepsLaterFindings(t *testing.T) {
 	requireNoError(t, err)
 	if _, err := r.TrimAtCorruption(); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("read of the last batch: %v, want ErrCorrupt", err)
+	}
+}
+
+// The new segment is in the view before its file has its name.
+func TestScrubDuringCompaction(t *testing.T) {
+	o := options(t)
+	o.Config.CompactEnabled, o.Config.SegmentBytes = true, 14
+	l := open(t, o)
+	for range 4 {
+		builder := record.NewBuilder(0)
+		builder.Add(record.Record{Key: []byte("k"), Value: []byte("v")})
+		b, err := builder.Build(nil)
+		requireNoError(t, err)
+		_, err = l.Append(b, 0)
+		requireNoError(t, err)
+	}
+	_, err := l.Flush()
+	requireNoError(t, err)
+	o.Config.SegmentBytes = 1 << 20
+	l.Reconfigure(o.Config)
+	c, err := l.BeginCompaction(CompactionOptions{Limit: l.End(), Now: o.Now(), MapBytes: 1 << 16, MapLoad: 0.9})
+	requireNoError(t, err)
+	defer c.Abandon()
+	for stage := Working; stage != Done; {
+		_, stage, err = c.Step()
+		requireNoError(t, err)
+		if stage == ReadyToCommit {
+			requireNoError(t, c.Commit())
+		}
+		if res, _, err := l.Scrub(&Inspector{}, 0); err != nil || len(res.Corruptions) > 0 {
+			t.Fatalf("the scrub found %v, %v", res.Corruptions, err)
+		}
+	}
+	if c.Stats().RecordsDropped == 0 {
+		t.Error("the compaction has changed nothing")
 	}
 }

@@ -57,7 +57,7 @@ func (ix *index) lastOnDisk(fsys env.FS) (e indexEntry, ok bool, err error) {
 
 // loadActive restores the active segment after a clean shutdown. It checks the index files and finds
 // the end offset by reading the batch headers after the last index entry.
-func (s *segment) loadActive(sc *scanner) error {
+func (s *segment) loadActive(sc *scanner, knownEnd moldau.Offset) error {
 	if s.size == 0 {
 		s.clearIndexes() // it may have no index files yet
 		return nil
@@ -96,6 +96,9 @@ func (s *segment) loadActive(sc *scanner) error {
 			return fmt.Errorf("segment %d at byte %d: %w", s.base, sc.pos, err)
 		}
 		validator := batchValidator{base: s.base, next: s.next, epoch: ident.NoEpoch}
+		if sc.pos == 0 || sc.pos > at { // s.next is the end of the preceding batch
+			validator.knownEnd = knownEnd
+		}
 		if err := validator.checkOrder(h); err != nil {
 			return fmt.Errorf("segment %d at byte %d: %w", s.base, sc.pos, err)
 		}

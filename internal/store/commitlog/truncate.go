@@ -38,6 +38,9 @@ func (l *Log) TruncateTo(to moldau.Offset, checkpoint func() error) (moldau.Offs
 		// A poisoned log rejects all changes. A lack of disk space or descriptors is transient.
 		return l.End(), l.poisonUnlessTransient(err)
 	}
+	if err := l.checkReleased(v.segs[v.find(to):]); err != nil {
+		return l.End(), err
+	}
 	if err := l.lowerRecoveryPoint(l.RecoveryPointBefore(to), checkpoint); err != nil {
 		return l.End(), fmt.Errorf("truncate log %v to offset %d: %w", l.partition, to, err)
 	}
@@ -118,6 +121,9 @@ func (l *Log) restart(producers producerTable) error {
 	}
 	if l.NeedsCreate() {
 		return fmt.Errorf("reset log %v to offset %d: %w", l.partition, at, ErrNotCreated)
+	}
+	if err := l.checkReleased(l.view.Load().segs); err != nil {
+		return err
 	}
 	l.beginTruncation(0)
 	// Resume points that cannot be removed poison the log. The new segment then stays empty, so

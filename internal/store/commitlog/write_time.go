@@ -24,6 +24,7 @@ func (r Region) Written() moldau.Timestamp { return moldau.Timestamp(r.seg.modif
 // noteWrite records that b was appended at the position pos. It must precede the publication of b.
 func (s *segment) noteWrite(b record.Batch, pos int64, written moldau.Timestamp, now time.Time) {
 	nowMs := now.UnixMilli()
+	s.recentWrites.note(pos, now)
 	ms := nowMs
 	if written == WrittenAtTimestamp {
 		written = record.AgesFrom(b.MaxTimestamp(), WrittenNow)

@@ -32,7 +32,7 @@ func TestRingOnTheRealDisk(t *testing.T) {
 	for size := 1; size < 60_000; size += 5001 {
 		value := bytes.Repeat([]byte("v"), size)
 		isCommitted := f.commit(value)
-		contents, err := Read(env.OS{}, dir)
+		contents, err := Read(env.OS{}, dir, true)
 		f.must(errors.Join(err, contents.Damage))
 		if !isCommitted || len(contents.Logs) != 1 || !bytes.Contains(contents.Logs[0].Batches, value) {
 			t.Fatalf("the ring lacks a value of %d bytes", size)
@@ -44,7 +44,7 @@ func TestRingOnTheRealDisk(t *testing.T) {
 		f.must(err)
 	}
 	ring, err := env.ReadFile(env.OS{}, filepath.Join(dir, RingName), ringBytes)
-	if err != nil || !bytes.Equal(ring, make([]byte, ringBytes)) {
+	if err != nil || !bytes.Equal(ring[:ringBytes-stampBytes], make([]byte, ringBytes-stampBytes)) {
 		t.Errorf("the ring is not erased: %v", err)
 	}
 }

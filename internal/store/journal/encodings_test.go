@@ -19,7 +19,7 @@ func sampleFiles() (commit, stateFile []byte) {
 
 func TestEncodings(t *testing.T) {
 	commit, stateFile := sampleFiles()
-	golden.Check(t, golden.Encodings{RingName: commit, StateName: stateFile})
+	golden.Check(t, golden.Encodings{RingName: commit, StateName: stateFile, "stamp": encodeStamp(7)[:32]})
 }
 
 // TestFormat compares docs/internals/format/journal.md with what the code writes.

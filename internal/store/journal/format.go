@@ -27,6 +27,7 @@ const (
 	// blockBytes is the unit of the ring. A commit fills whole blocks, so that writing one cannot tear another.
 	blockBytes   = 4096
 	ringBytesMin = 4 * blockBytes
+	stampBytes   = blockBytes
 
 	commitHeaderLen = 24
 	entryHeaderLen  = 36
@@ -36,6 +37,19 @@ const (
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// encodeStamp returns the last block of a ring, which takes no commits:
+//
+//	"moldau.journal\n" key:u64 zeros
+//
+// A ring without it is short, blank or from another run. No commit begins like that, because its length would be
+// too large.
+func encodeStamp(key uint64) []byte {
+	b := binary.BigEndian.AppendUint64([]byte(RingName+"\n"), key)
+	return append(b, make([]byte, stampBytes-len(b))...)
+}
+
+func stampPosition(fileBytes int64) int64 { return fileBytes/blockBytes*blockBytes - stampBytes }
 
 // commitHeader begins a commit:
 //

@@ -11,7 +11,7 @@
 // An entry names a position in a segment file, so it must not outlive the bytes there. The caller keeps three
 // rules:
 //
-//   - [Journal.Release] precedes each truncation and each compaction of a log.
+//   - [Journal.Release] precedes each truncation and each compaction of a log. The log enforces that.
 //   - [Journal.Forget] precedes the arrival of other files for a partition that the directory has had.
 //   - [Discard] follows the replay, and precedes any other change of a log.
 //
@@ -20,12 +20,8 @@
 package journal
 
 import (
-	"context"
-	"errors"
 	"fmt"
-	"io"
 	"maps"
-	"path/filepath"
 	"slices"
 	"sync"
 
@@ -54,7 +50,7 @@ type Journal struct {
 		buf   []byte           // for all reads and writes of file; see bufferLocked
 		free  func()           // of buf
 		tails []commitlog.Tail // by the index of their Append
-		// erased is the position, as in mu, up to which Erase has come. It is negative within the earlier runs.
+		// erased is the position, as in mu, up to which Erase has come. It is negative within earlier runs.
 		erased int64
 	}
 	// save is held while the state file is written.
@@ -68,8 +64,8 @@ type Journal struct {
 		changes int64  // counts those of state
 		next    uint64 // the sequence number of the next commit
 		held    map[LogID]heldLog
-		size    int64 // of the ring
-		// These positions count the bytes since Open, so a file position is the remainder by size. head is the
+		size    int64 // of the ring, without its stamp
+		// These positions count the bytes since New, so a file position is the remainder by size. head is the
 		// end of the last commit, and start belongs to state.start. freed is start as of the saved state.
 		head, start, freed int64
 	}
@@ -88,84 +84,6 @@ func New(fsys env.FS, dir string) *Journal {
 	j.mu.state.forgotten = make(map[LogID]uint64)
 	j.mu.held = make(map[LogID]heldLog)
 	return j
-}
-
-// Open makes the journal take commits. The previous run's journal must have been discarded. key must be random:
-// it tells the commits of this run from older ones, and from records that imitate them.
-//
-// Open keeps an existing ring whatever its size, and otherwise writes one of newBytes, unless ctx ends
-// first. It may be repeated after an error.
-func (j *Journal) Open(ctx context.Context, key uint64, newBytes int64) error {
-	path := filepath.Join(j.dir, RingName)
-	info, err := j.fsys.Stat(path)
-	isOld := err == nil && info.Size() >= ringBytesMin
-	if !isOld {
-		if err := createRing(ctx, j.fsys, j.dir, max(newBytes, ringBytesMin)); err != nil {
-			return fmt.Errorf("create %s: %w", path, err)
-		}
-	}
-	f, err := j.fsys.Open(path)
-	if err != nil {
-		return err
-	}
-	size, err := f.Size()
-	if err == nil {
-		j.mu.Lock()
-		j.mu.state.key = key
-		j.mu.changes++
-		j.mu.Unlock()
-		err = j.saveState()
-	}
-	if err != nil {
-		return errors.Join(err, f.Close())
-	}
-	env.BypassPageCache(f)
-	j.commit.Lock()
-	defer j.commit.Unlock()
-	j.commit.file = f
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.mu.size = size / blockBytes * blockBytes
-	if isOld {
-		j.commit.erased = -j.mu.size
-	}
-	return nil
-}
-
-// createRing writes the zeros in small steps, so that the syncs of the logs do not wait long behind them.
-func createRing(ctx context.Context, fsys env.FS, dir string, size int64) error {
-	const stepBytes = 2 << 20
-	zeros := make([]byte, min(size, stepBytes))
-	return env.ReplaceFile(fsys, dir, RingName, func(w io.WriterAt) error {
-		f := w.(env.File)
-		for at := int64(0); at < size; at += stepBytes {
-			if err := ctx.Err(); err != nil {
-				return err
-			}
-			if _, err := f.WriteAt(zeros[:min(stepBytes, size-at)], at); err != nil {
-				return err
-			}
-			if err := f.Sync(); err != nil {
-				return err
-			}
-			env.DropCachedPages(f)
-		}
-		return nil
-	})
-}
-
-// Close closes the ring, and leaves its entries for the next start.
-func (j *Journal) Close() {
-	j.commit.Lock()
-	defer j.commit.Unlock()
-	if j.commit.file != nil {
-		_ = j.commit.file.Close() // each commit has been synced
-		j.commit.file = nil
-	}
-	if j.commit.buf != nil {
-		j.commit.free()
-		j.commit.buf = nil
-	}
 }
 
 // Usage returns the bytes of the ring that await a checkpoint, and its size. Both are 0 before Open.
@@ -224,7 +142,7 @@ func (j *Journal) Commit(appends []Append) (bytes int64, err error) {
 	for i, tail := range j.commit.tails {
 		if a := &appends[i]; len(tail.Batches) > 0 {
 			j.mu.held[a.ID] = heldLog{log: a.Log, end: tail.End, sequence: header.sequence}
-			a.Log.MarkDurable(tail)
+			a.Log.MarkDurable(tail, header.sequence)
 			a.IsCommitted = true
 		}
 	}
@@ -245,7 +163,7 @@ func (j *Journal) findSpaceLocked() (at, limit int64) {
 }
 
 func commitBytesMax(ringBytes int64) int64 {
-	return min(CommitBytesMax, ringBytes/4/blockBytes*blockBytes)
+	return min(CommitBytesMax, (ringBytes+stampBytes)/4/blockBytes*blockBytes)
 }
 
 // bufferLocked returns the first n bytes of the buffer, which holds the largest commit.
@@ -346,7 +264,11 @@ func (j *Journal) Release(id LogID, log *commitlog.Log) error {
 			return err
 		}
 	}
-	return j.forgetBefore(end, id)
+	if err := j.forgetBefore(end, id); err != nil {
+		return err
+	}
+	log.MarkReleased(end)
+	return nil
 }
 
 // Forget durably forgets all entries of some logs, which must be closed. After a transient error

@@ -56,7 +56,7 @@ func (f *fixture) start(key uint64) {
 // commit appends a record, and reports whether the journal took it.
 func (f *fixture) commit(value []byte) bool {
 	builder := record.NewBuilder(0)
-	builder.Add(record.Record{Value: value})
+	builder.Add(record.Record{Key: []byte("k"), Value: value})
 	batch, err := builder.Build(nil)
 	f.must(err)
 	_, err = f.log.Append(batch, 1)
@@ -81,7 +81,7 @@ func (f *fixture) file(name string) []byte {
 // held returns the batches that a replay would restore.
 func (f *fixture) held() (batches []byte) {
 	f.t.Helper()
-	contents, err := Read(f.fs, "/d")
+	contents, err := Read(f.fs, "/d", true)
 	f.must(errors.Join(err, contents.Damage))
 	for _, e := range contents.Logs {
 		batches = append(batches, e.Batches...)
@@ -166,13 +166,80 @@ func TestFreedRecordsLeaveTheRing(t *testing.T) {
 	expectErased("after a restart")
 }
 
+func TestReopenedJournalErasesNothingLive(t *testing.T) {
+	f := newFixture(t)
+	for range 5 {
+		f.commit([]byte("secret"))
+	}
+	f.must(f.Checkpoint(f.flush))
+	mark := f.Freed()
+	if f.HasLostFile() {
+		t.Fatal("an intact journal has lost a file")
+	}
+	f.must(f.fs.Remove("/d/" + StateName))
+	if !f.HasLostFile() {
+		t.Fatal("the journal has not noticed that its state is gone")
+	}
+	f.Close()
+	f.must(f.Checkpoint(f.flush))
+	f.must(f.Open(t.Context(), 8, 0))
+	f.commit([]byte("live"))
+	for hasMore := true; hasMore; {
+		var err error
+		hasMore, err = f.Erase(mark)
+		f.must(err)
+	}
+	if bytes.Contains(f.file(RingName), []byte("secret")) || !bytes.Contains(f.held(), []byte("live")) {
+		t.Error("the ring has a freed record, or lacks a live one")
+	}
+}
+
+func TestLogRefusesToLoseWhatTheJournalHolds(t *testing.T) {
+	for name, change := range map[string]func(*commitlog.Log) error{
+		"truncate": func(l *commitlog.Log) error { _, err := l.TruncateTo(0, nil); return err },
+		"restart":  func(l *commitlog.Log) error { return l.RestartAt(7, nil) },
+		"compact":  compact,
+	} {
+		f := newFixture(t)
+		config := commitlog.DefaultConfig()
+		config.CompactEnabled, config.SegmentBytes = true, 14
+		f.log.Reconfigure(config)
+		for range 3 {
+			f.commit([]byte("value")) // the first segment's record goes through the journal
+		}
+		f.must(f.flush(nil))
+		if err := change(f.log); !errors.Is(err, commitlog.ErrJournaled) {
+			t.Errorf("%s before the release: %v", name, err)
+		}
+		f.must(f.Release(testID, f.log))
+		if err := change(f.log); err != nil {
+			t.Errorf("%s after the release: %v", name, err)
+		}
+	}
+}
+
+func compact(l *commitlog.Log) error {
+	options := commitlog.CompactionOptions{Limit: l.End(), Now: time.Unix(1, 0), MapBytes: 1 << 16, MapLoad: 0.9}
+	c, err := l.BeginCompaction(options)
+	if c == nil {
+		return errors.Join(err, errors.New("there is nothing to compact"))
+	}
+	defer c.Abandon()
+	for stage := commitlog.Working; stage != commitlog.Done && err == nil; {
+		if _, stage, err = c.Step(); stage == commitlog.ReadyToCommit {
+			err = c.Commit()
+		}
+	}
+	return err
+}
+
 func TestStateOfALaterReleaseIsRefused(t *testing.T) {
 	f := newFixture(t)
 	b := f.file(StateName)
 	b[5]++
 	binary.BigEndian.PutUint32(b, crc32.Checksum(b[4:], castagnoli))
 	f.must(env.WriteFile(f.fs, "/d", StateName, b))
-	if _, err := Read(f.fs, "/d"); !errors.Is(err, errors.ErrUnsupported) {
+	if _, err := Read(f.fs, "/d", true); !errors.Is(err, errors.ErrUnsupported) {
 		t.Errorf("the read returned %v", err)
 	}
 }
@@ -190,7 +257,7 @@ func FuzzRead(f *testing.F) {
 		for _, ring := range [][]byte{b, sealed} {
 			d := newFixture(t)
 			d.must(env.WriteFile(d.fs, "/d", RingName, ring))
-			contents, err := Read(d.fs, "/d")
+			contents, err := Read(d.fs, "/d", true)
 			d.must(err)
 			for _, e := range contents.Logs {
 				if len(e.Batches) > len(b) {

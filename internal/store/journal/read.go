@@ -1,6 +1,7 @@
 package journal
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -32,10 +33,13 @@ const stateBytesMax = 64 << 20
 
 // Read returns what the last run has left in the journal of the log directory dir, which is nothing after a
 // clean shutdown. A damaged or missing file is no error, but a Damage.
-func Read(fsys env.FS, dir string) (Contents, error) {
+//
+// isMarked is the caller's record that the journal is open. It is set after Open and before the first commit, and
+// cleared before Discard. Format version 3 had neither that mark nor a stamp.
+func Read(fsys env.FS, dir string, isMarked bool) (Contents, error) {
 	statePath := filepath.Join(dir, StateName)
 	encoded, err := env.ReadFile(fsys, statePath, stateBytesMax)
-	if errors.Is(err, fs.ErrNotExist) {
+	if errors.Is(err, fs.ErrNotExist) && !isMarked {
 		return Contents{}, nil
 	}
 	var s state
@@ -51,7 +55,13 @@ func Read(fsys env.FS, dir string) (Contents, error) {
 	}
 	defer ring.Close()
 	r := reader{ring: ring, state: s, last: make(map[LogID]Entry)}
-	r.readCommits(r.findCommits())
+	switch isStamped := r.isStamped(); {
+	case isStamped && !isMarked: // a crash has interrupted its start or its end, so any release may have run since
+		return Contents{}, nil
+	case isMarked && !isStamped:
+		r.noteDamage(fmt.Errorf("%s is short, blank or from another run", ring.Name()))
+	}
+	r.readCommits(r.findCommits(func(h commitHeader) bool { return h.key == s.key && h.sequence >= s.start }))
 	c := Contents{Damage: r.damage}
 	for _, id := range slices.SortedFunc(maps.Keys(r.last), compareLogIDs) {
 		c.Logs = append(c.Logs, r.last[id])
@@ -95,9 +105,15 @@ type commitLocation struct {
 	position, length int64
 }
 
+func (r *reader) isStamped() bool {
+	size, err := r.ring.Size()
+	return err == nil && size >= ringBytesMin &&
+		bytes.Equal(r.read(stampPosition(size), stampBytes), encodeStamp(r.state.key))
+}
+
 // findCommits returns the commits that count, in their order. It looks at every block, so that a
 // damaged commit is not taken for the end.
-func (r *reader) findCommits() (found []commitLocation) {
+func (r *reader) findCommits(counts func(commitHeader) bool) (found []commitLocation) {
 	size, err := r.ring.Size()
 	r.noteDamage(err)
 	if size < ringBytesMin {
@@ -108,7 +124,7 @@ func (r *reader) findCommits() (found []commitLocation) {
 		for i := 0; i+commitHeaderLen <= len(chunk); i += blockBytes {
 			h, length := parseCommitHeader(chunk[i:])
 			isPlausible := length >= commitHeaderLen && length <= CommitBytesMax
-			if isPlausible && h.key == r.state.key && h.sequence >= r.state.start {
+			if isPlausible && counts(h) {
 				found = append(found, commitLocation{sequence: h.sequence, position: at + int64(i), length: length})
 			}
 		}
@@ -160,4 +176,25 @@ func (r *reader) addEntry(e Entry) {
 		last.Batches = slices.Clone(e.Batches)
 	}
 	r.last[e.ID] = last
+}
+
+// Salvage calls fn with each entry that the ring at path seems to have, in the order of their commits. It checks
+// nothing, so fn must check the batches, which are valid during the call. They include some that the logs have.
+func Salvage(fsys env.FS, path string, fn func(Entry) error) error {
+	ring, err := fsys.OpenRead(path)
+	if err != nil {
+		return err
+	}
+	defer ring.Close()
+	r := reader{ring: ring}
+	for _, c := range r.findCommits(func(commitHeader) bool { return true }) {
+		commit := r.read(c.position, c.length)
+		entries := commit[min(commitHeaderLen, len(commit)):]
+		for e, rest, ok := splitEntry(entries); ok; e, rest, ok = splitEntry(rest) {
+			if err := fn(e); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }

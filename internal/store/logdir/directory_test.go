@@ -82,7 +82,7 @@ func TestForeignDirectories(t *testing.T) {
 		"#\n#Mon Nov 23\ncluster.id=x\ndirectory.id=AAAAAAAAAAAAAAAAAAAAAA\nnode.id=1\nversion=1\n": "was formatted by Apache Kafka",
 		"version=0\nbroker.id=1\n":      "version is",
 		"":                              "version is",
-		"version=1\nmoldau.version=2\n": "later one",
+		"version=1\nmoldau.version=3\n": "later one",
 		"version=1\nmoldau.version=1\n": "cluster.id is missing",
 		"version=1\nmoldau.version=1\ncluster.id=a\nnode.id=-1": "node.id is",
 		"version=1\nmoldau.version=1\ncluster.id=a\nnode.id=1":  "directory.id",

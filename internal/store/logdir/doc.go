@@ -20,9 +20,9 @@
 // # Life cycle
 //
 // A broker locks the directory with [Open] and formats or checks it with [Directory.Claim]. Before
-// it opens any log, it calls [Directory.TakeCleanMarker] and [Directory.BeginBoot], which determine
-// how much the recovery of each log may trust its files. [Directory.WriteCleanMarker] is the last
-// write of a clean shutdown.
+// it opens any log, it calls [ReplayJournal], and then [Directory.TakeCleanMarker] and
+// [Directory.BeginBoot], which determine how much the recovery of each log may trust its files.
+// [Directory.WriteCleanMarker] is the last write of a clean shutdown.
 //
 // A restore uses [BeginPopulate] instead of Open. Tools that only read use [Inspect],
 // which also accepts a directory of Apache Kafka.

@@ -39,6 +39,10 @@ func TestEncodings(t *testing.T) {
 		t.Fatal(err)
 	}
 	all := golden.Files(t, fsys, "/d")
+	if err := MarkJournalOpen(fsys, "/d"); err != nil {
+		t.Fatal(err)
+	}
+	all[metaName+" with an open journal"] = golden.Files(t, fsys, "/d")[metaName]
 	all[unfinishedName] = golden.Files(t, fsys, "/filled")[unfinishedName]
 	all["name of a set-aside log"] = []byte(setAsideName(*golden.Sample[SetAsideNote](), ident.UUID{1}))
 	golden.Check(t, all)

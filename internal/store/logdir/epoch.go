@@ -10,9 +10,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// EpochName is the file of a log directory that holds the broker epoch of the running broker. It is
-// never synced, because it is trusted only while the page cache has survived, that is, until the
-// machine reboots.
+// EpochName is the file of a log directory that holds the broker epoch of the running broker.
 const EpochName = "moldau.epoch"
 
 const epochFormat = "version: 0\nbroker.epoch: %d\n"
@@ -33,21 +31,15 @@ func (d *Directory) ReadBrokerEpoch() ident.BrokerEpoch {
 	return epoch
 }
 
-// WriteBrokerEpoch records that the directory has all writes of the given broker epoch and of
-// earlier ones. A negative epoch removes the record. fsys is a parameter so that the caller can
+// WriteBrokerEpoch durably records that a broker of the given epoch uses the directory. A negative
+// epoch removes the record, which a power loss may undo. fsys is a parameter so that the caller can
 // bypass a wrapper that rejects all operations after a failure.
 func (d *Directory) WriteBrokerEpoch(fsys env.FS, epoch ident.BrokerEpoch) error {
-	path := filepath.Join(d.path, EpochName)
-	if err := fsys.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if epoch >= 0 {
+		return env.WriteFile(fsys, d.path, EpochName, fmt.Appendf(nil, epochFormat, epoch))
+	}
+	if err := fsys.Remove(filepath.Join(d.path, EpochName)); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if epoch < 0 {
-		return nil
-	}
-	f, err := fsys.Create(path)
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteAt(fmt.Appendf(nil, epochFormat, epoch), 0)
-	return errors.Join(err, f.Close())
+	return nil
 }

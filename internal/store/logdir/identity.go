@@ -20,6 +20,9 @@ const metaName = "meta.properties"
 const (
 	formatKey     = "moldau.version"
 	formatVersion = "1"
+	// journaledVersion replaces formatVersion while the journal may have records that the logs lack. Earlier releases
+	// refuse it. Some would ignore the journal, and then change the logs to which its entries refer.
+	journaledVersion = "2"
 )
 
 // Identity is the content of a log directory's meta.properties.
@@ -28,6 +31,8 @@ type Identity struct {
 	NodeID      ident.BrokerID
 	DirectoryID ident.DirectoryID
 	Apache      bool // formatted by Apache Kafka
+
+	isJournaled bool
 }
 
 // ErrForeign is returned when opening or formatting a directory that this broker must not use. It
@@ -39,13 +44,23 @@ var ErrForeign = errors.New("not a directory of this broker")
 var ErrApache = fmt.Errorf("%w: it was formatted by Apache Kafka, and Moldau does not change it", ErrForeign)
 
 func (id Identity) encode() []byte {
+	version := formatVersion
+	if id.isJournaled {
+		version = journaledVersion
+	}
 	return fmt.Appendf(nil, "#\nversion=1\ncluster.id=%s\nnode.id=%d\ndirectory.id=%v\n%s=%s\n",
-		id.ClusterID, id.NodeID, id.DirectoryID, formatKey, formatVersion)
+		id.ClusterID, id.NodeID, id.DirectoryID, formatKey, version)
 }
 
 // readIdentity reads the meta.properties of Moldau or Apache Kafka. If the file is missing,
 // formatted is false. The file of a Kafka with ZooKeeper or without directory IDs is an error.
 func readIdentity(fsys env.FS, dir string) (id Identity, formatted bool, err error) {
+	id, formatted, err = readMarkedIdentity(fsys, dir)
+	id.isJournaled = false // it says nothing about who the directory is, and must not pass to a new one
+	return id, formatted, err
+}
+
+func readMarkedIdentity(fsys env.FS, dir string) (id Identity, formatted bool, err error) {
 	b, err := env.ReadFile(fsys, filepath.Join(dir, metaName), 1<<20 /* max bytes */)
 	if errors.Is(err, fs.ErrNotExist) {
 		return id, false, nil
@@ -73,12 +88,13 @@ func parseIdentity(text string) (id Identity, err error) {
 	props := parseProperties(text)
 	version, isMoldau := props[formatKey]
 	id.Apache = !isMoldau && props["version"] == "1"
+	id.isJournaled = version == journaledVersion
 	switch {
 	case props["version"] != "1":
 		return id, fmt.Errorf("version is %q, want 1", props["version"])
-	case isMoldau && version != formatVersion:
-		return id, fmt.Errorf("%w: %s is %q, but this program supports only %s: "+
-			"use the version that wrote it, or a later one", ErrForeign, formatKey, version, formatVersion)
+	case isMoldau && version != formatVersion && !id.isJournaled:
+		return id, fmt.Errorf("%w: %s is %q, but this program supports at most %s: "+
+			"use the version that wrote it, or a later one", ErrForeign, formatKey, version, journaledVersion)
 	case props["cluster.id"] == "":
 		return id, errors.New("cluster.id is missing")
 	}

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/humanize"
@@ -22,29 +23,98 @@ type Replay struct {
 	Restored int // the number of logs that lacked records
 	// Damage says why acknowledged records may still be missing, or is nil.
 	Damage error
+	// SetAside is the path of the damaged ring. It is empty if the machine has not restarted since the directory was
+	// used, because the logs then have all their records.
+	SetAside string
 }
 
 // ReplayJournal writes the records that only the journal holds into their segments, and then discards the
 // journal. The caller has locked the log directory path, and has changed none of its logs. After an error or a
 // crash, the call may be repeated.
 //
-// After damage, the directory no longer claims that its synced topics are complete.
+// After damage, the directory no longer claims that its synced topics are complete. No commit after the damage is
+// replayed, because the lost one may have held a part of any transaction, or the output for a later offset commit.
 func ReplayJournal(e env.Env, path string) (Replay, error) {
 	result, err := applyJournal(e, path, commitlog.Extent.Restore)
 	if err == nil && result.Damage != nil {
-		err = removeDurably(e.FS, path, SyncedTopicsName)
+		result.SetAside, err = giveUpRing(e, path)
 	}
 	if err == nil {
-		err = journal.Discard(e.FS, path)
-	}
-	if err == nil && result.Damage != nil {
-		err = removeDurably(e.FS, path, journal.RingName) // the broker writes a new one
+		err = DiscardJournal(e.FS, path)
 	}
 	if err != nil {
 		return result, fmt.Errorf("replay the journal of %s: %w", path, commitlog.WrapTransient(err))
 	}
 	return result, nil
 }
+
+// damagedRingPrefix begins the name of a ring that was set aside.
+const damagedRingPrefix = journal.RingName + ".damaged-"
+
+// giveUpRing makes the broker write a new ring. It returns Replay.SetAside.
+func giveUpRing(e env.Env, path string) (setAside string, err error) {
+	if err := removeDurably(e.FS, path, SyncedTopicsName); err != nil {
+		return "", err
+	}
+	if LastShutdownKind(e.FS, path, e.BootID()) == commitlog.ShutdownKilled {
+		return "", removeDurably(e.FS, path, journal.RingName)
+	}
+	name := damagedRingPrefix + e.Clock.Now().UTC().Format("20060102T150405.000Z")
+	setAside = filepath.Join(path, name)
+	err = e.FS.Rename(filepath.Join(path, journal.RingName), setAside)
+	if errors.Is(err, fs.ErrNotExist) { // an empty file then stands for the loss
+		return setAside, env.WriteFile(e.FS, path, name, nil)
+	}
+	if err != nil {
+		return "", err
+	}
+	return setAside, e.FS.SyncDir(path)
+}
+
+// IsDamagedRing reports whether path names a ring that ReplayJournal has set aside.
+func IsDamagedRing(path string) bool {
+	return strings.HasPrefix(filepath.Base(path), damagedRingPrefix)
+}
+
+// DamagedRings returns the paths of the rings that are set aside. They stay until an operator deletes them.
+func (d *Directory) DamagedRings() (paths []string, err error) {
+	entries, err := d.fsys.ReadDir(d.path)
+	for _, e := range entries {
+		if IsDamagedRing(e.Name()) {
+			paths = append(paths, filepath.Join(d.path, e.Name()))
+		}
+	}
+	return paths, err
+}
+
+// MarkJournalOpen must follow journal.Journal.Open, and precede the first commit. Until DiscardJournal, a
+// missing file of the journal is damage, and earlier releases refuse the log directory path.
+func MarkJournalOpen(fsys env.FS, path string) error { return setJournaled(fsys, path, true) }
+
+// DiscardJournal durably drops the entries of the journal in the log directory path. Their logs must have been
+// restored or flushed, and the journal must take no commits.
+func DiscardJournal(fsys env.FS, path string) error {
+	// A broker must be able to start on a full disk. The mark that remains can only cause a needless warning.
+	if err := setJournaled(fsys, path, false); err != nil && !env.NoSpace(err) {
+		return err
+	}
+	return journal.Discard(fsys, path)
+}
+
+func setJournaled(fsys env.FS, path string, isJournaled bool) error {
+	id, formatted, err := readMarkedIdentity(fsys, path)
+	if !isJournaled && !id.isJournaled {
+		return nil // others report what is wrong with the file
+	}
+	if !formatted {
+		return cmp.Or(err, fmt.Errorf("%s has no %s", path, metaName))
+	}
+	id.isJournaled = isJournaled
+	return env.WriteFile(fsys, path, metaName, id.encode())
+}
+
+// ErrNotReplayed means that the segments of a log directory lack records of its intact journal.
+var ErrNotReplayed = errors.New("as after a power loss, or in a copy of a running node")
 
 // CheckReplayed returns an error unless a tool that reads the segments in the log directory path sees all
 // records. It changes nothing. No broker may run there.
@@ -55,20 +125,31 @@ func CheckReplayed(e env.Env, path string) error {
 	case err != nil:
 		return fmt.Errorf("read the journal of %s: %w", path, err)
 	case result.Damage != nil:
-		return fmt.Errorf("the journal of %s is damaged: %w; to give up the records after the damage, %s",
+		return fmt.Errorf("the journal of %s is damaged: %w; to go on without the records after the damage, %s",
 			path, result.Damage, remedy+humanize.ShellWord(path))
 	case result.Restored > 0:
-		return fmt.Errorf("the latest records of %s are only in its journal, as after a power loss; %s",
-			path, remedy+humanize.ShellWord(path))
+		return fmt.Errorf("the latest records of %s are only in its journal, %w; %s",
+			path, ErrNotReplayed, remedy+humanize.ShellWord(path))
 	}
 	return nil
+}
+
+// readJournal ignores a state file beside a clean shutdown marker, unless the journal is marked as open. A copy that
+// was updated without deleting files has both.
+func readJournal(fsys env.FS, path string) (journal.Contents, error) {
+	id, _, _ := readMarkedIdentity(fsys, path) // others report what is wrong with it
+	_, err := fsys.Stat(filepath.Join(path, cleanName))
+	if isClean := err == nil; isClean && !id.isJournaled {
+		return journal.Contents{}, nil
+	}
+	return journal.Read(fsys, path, id.isJournaled)
 }
 
 // applyJournal calls apply for each entry of the journal whose log still exists.
 func applyJournal(
 	e env.Env, path string, apply func(commitlog.Extent, env.FS, string) (wasMissing bool, _ error),
 ) (Replay, error) {
-	contents, err := journal.Read(e.FS, path)
+	contents, err := readJournal(e.FS, path)
 	if err != nil || len(contents.Logs) == 0 {
 		return Replay{Damage: contents.Damage}, err
 	}

@@ -71,6 +71,7 @@ func newJournaled(t *testing.T, logs int) *journaled {
 	}
 	d.journal = journal.New(d.fs, "/d")
 	d.must(d.journal.Open(t.Context(), 7, 64<<10))
+	d.must(MarkJournalOpen(d.fs, "/d"))
 	return d
 }
 
@@ -291,7 +292,7 @@ func overwrite(t *testing.T, fsys env.FS, path string, at int64, b []byte) {
 	}
 }
 
-func TestDamagedJournalIsReportedAndReplaced(t *testing.T) {
+func TestDamagedJournalIsReportedAndSetAside(t *testing.T) {
 	t.Parallel()
 	const ring, state = "/d/" + journal.RingName, "/d/" + journal.StateName
 	for name, c := range map[string]struct {
@@ -301,7 +302,14 @@ func TestDamagedJournalIsReportedAndReplaced(t *testing.T) {
 		"third commit": {func(fsys *memfs.FS) { overwrite(t, fsys, ring, 2*4096+100, []byte("x")) }, 2},
 		"state":        {func(fsys *memfs.FS) { overwrite(t, fsys, state, 10, []byte("x")) }, 0},
 		"no ring":      {func(fsys *memfs.FS) { _ = fsys.Remove(ring) }, 0},
-		"empty ring":   {func(fsys *memfs.FS) { _ = env.WriteFile(fsys, "/d", journal.RingName, nil) }, 0},
+		"no state":     {func(fsys *memfs.FS) { _ = fsys.Remove(state) }, 0},
+		"blank ring":   {func(fsys *memfs.FS) { overwrite(t, fsys, ring, 0, make([]byte, 64<<10)) }, 0},
+		"blank end":    {func(fsys *memfs.FS) { overwrite(t, fsys, ring, 3*4096, make([]byte, 52<<10)) }, 3},
+		"short ring": {func(fsys *memfs.FS) {
+			b, _ := env.ReadFile(fsys, ring, 1<<20)
+			_ = env.WriteFile(fsys, "/d", journal.RingName, b[:4*4096])
+		}, 4},
+		"empty ring": {func(fsys *memfs.FS) { _ = env.WriteFile(fsys, "/d", journal.RingName, nil) }, 0},
 	} {
 		d := newJournaledWithCommits(t)
 		d.must(d.dir.WriteSyncedTopics(map[ident.TopicID]bool{{1}: true}))
@@ -313,14 +321,65 @@ func TestDamagedJournalIsReportedAndReplaced(t *testing.T) {
 		for _, l := range d.logs {
 			l.durable = c.durable
 		}
-		if replay, err := d.recover(fsys); err != nil || replay.Damage == nil {
+		before, _ := env.ReadFile(fsys, ring, 1<<20)
+		replay, err := d.recover(fsys)
+		if err != nil || replay.Damage == nil || !IsDamagedRing(replay.SetAside) {
 			t.Errorf("%s: %+v, %v", name, replay, err)
+		}
+		if kept, err := env.ReadFile(fsys, replay.SetAside, 1<<20); err != nil || !bytes.Equal(kept, before) {
+			t.Errorf("%s: the ring was not kept: %v", name, err)
 		}
 		for _, path := range []string{ring, state, "/d/" + SyncedTopicsName} {
 			if _, err := fsys.Stat(path); err == nil {
 				t.Errorf("%s: %s is still there", name, path)
 			}
 		}
+	}
+}
+
+// A release that ignores the journal may have changed the logs whenever it could open the directory.
+func TestJournalIsReplayedOnlyWhileEarlierReleasesRefuseTheDirectory(t *testing.T) {
+	t.Parallel()
+	d := newJournaledWithCommits(t)
+	fsys := d.fs.Crash(memfs.None, 0)
+	versions := map[string]int{}
+	check := func(crashed *memfs.FS) {
+		props, err := ReadProperties(crashed, "/d")
+		d.must(err)
+		contents, err := readJournal(crashed, "/d")
+		d.must(errors.Join(err, contents.Damage))
+		versions[props[formatKey]]++
+		if (props[formatKey] == formatVersion) != (len(contents.Logs) == 0) {
+			t.Errorf("with version %s, %d logs have entries", props[formatKey], len(contents.Logs))
+		}
+	}
+	fsys.SetHook(func(memfs.Op) error {
+		for _, keep := range memfs.Keeps {
+			check(fsys.Crash(keep, 1))
+		}
+		return nil
+	})
+	_, err := ReplayJournal(envOf(fsys), "/d")
+	d.must(err)
+	if len(versions) != 2 {
+		t.Errorf("the versions were %v", versions)
+	}
+}
+
+// A copy was updated without deleting files, so it has the state of an earlier run.
+func TestStateBesideACleanMarkerIsIgnored(t *testing.T) {
+	t.Parallel()
+	d := newJournaledWithCommits(t)
+	state, err := env.ReadFile(d.fs, "/d/"+journal.StateName, 1<<20)
+	d.must(err)
+	d.checkpoint()
+	d.journal.Close()
+	d.must(DiscardJournal(d.fs, "/d"))
+	d.must(d.journal.Open(t.Context(), 8, 0))
+	d.must(errors.Join(d.dir.WriteCleanMarker(1), env.WriteFile(d.fs, "/d", journal.StateName, state)))
+	overwrite(t, d.fs, "/d/"+journal.RingName, 0, make([]byte, 4096))
+	if replay, err := d.recover(d.fs); err != nil || replay != (Replay{}) {
+		t.Errorf("%+v, %v", replay, err)
 	}
 }
 

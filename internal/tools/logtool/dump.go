@@ -224,6 +224,8 @@ func (d *dumper) kindOf(path string) (string, func(string) error) {
 		return "quorum state", d.dumpQuorumState
 	case quorum.IsCheckpointFile(path):
 		return "metadata checkpoint", d.dumpMetadataCheckpoint
+	case logdir.IsDamagedRing(path):
+		return "damaged journal", d.dumpJournal
 	case name == manifestName: // lists the partitions of a log directory
 		return "manifest", d.dumpManifest
 	case name == "leader-epoch-checkpoint":
@@ -271,19 +273,28 @@ func (d *dumper) dumpSegment(path string) error {
 	isMetadataLog := holdsMetadata(filepath.Dir(path))
 	return eachBatch(d.fsys, &d.inspector, commitlog.SegmentFile{Base: base, Path: path, Size: info.Size()},
 		func(pos int64, b record.Batch) error {
+			if !isMetadataLog {
+				return d.dumpBatch(pos, b)
+			}
 			if err := d.emit(batchItem(pos, b)); err != nil {
 				return err
 			}
-			if isMetadataLog {
-				return d.dumpMetadataEntry(b)
-			}
-			if d.opt.Records || d.opt.Keys {
-				return d.dumpRecords(b)
-			}
-			return nil
-		}, func(bad commitlog.CorruptRange) error {
-			return d.emit(CorruptItem{bad.From, bad.To, bad.Offset, bad.Next, bad.Reason})
-		})
+			return d.dumpMetadataEntry(b)
+		}, d.dumpCorruptRange)
+}
+
+func (d *dumper) dumpBatch(pos int64, b record.Batch) error {
+	if err := d.emit(batchItem(pos, b)); err != nil {
+		return err
+	}
+	if d.opt.Records || d.opt.Keys {
+		return d.dumpRecords(b)
+	}
+	return nil
+}
+
+func (d *dumper) dumpCorruptRange(bad commitlog.CorruptRange) error {
+	return d.emit(CorruptItem{bad.From, bad.To, bad.Offset, bad.Next, bad.Reason})
 }
 
 func batchItem(pos int64, b record.Batch) BatchItem {

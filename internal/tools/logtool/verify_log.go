@@ -63,7 +63,7 @@ type VerifyOptions struct {
 func VerifyLog(o VerifyOptions) (LogReport, error) {
 	v := &logVerifier{
 		opt:       o,
-		inspector: commitlog.Inspector{Read: o.Read},
+		inspector: commitlog.Inspector{Read: o.Read, KnownEnd: o.RecoveryPoint},
 		report:    LogReport{Dir: o.Dir},
 		epoch:     ident.NoEpoch,
 	}

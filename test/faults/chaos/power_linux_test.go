@@ -34,7 +34,8 @@ func (inj *injection) cutAllPower() {
 // what has been synced; package powerloss has a disk that does.
 func (n *node) eraseJournaledRecords() {
 	fsys := env.Real().FS
-	contents, err := journal.Read(fsys, n.dataDir())
+	properties, _ := logdir.ReadProperties(fsys, n.dataDir()) // the node may not have come that far
+	contents, err := journal.Read(fsys, n.dataDir(), properties["moldau.version"] == "2")
 	must(n.t, errors.Join(err, contents.Damage))
 	dirs, err := logdir.PartitionDirs(fsys, n.dataDir())
 	must(n.t, err)

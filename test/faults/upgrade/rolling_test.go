@@ -89,6 +89,10 @@ func TestRollingUpgrade(t *testing.T) {
 
 	// The node that goes back has written metadata with the next build.
 	n := c.nodes[c.activeController()]
+	n.Kill()
+	expectRefusal(t, previous, n, "use the version that wrote it") // it might ignore the journal
+	c.restart(n, next)
+	c.expectProgress(load)
 	for _, binary := range []string{previous, next} {
 		c.replace(n, binary)
 		c.expectProgress(load)
@@ -98,7 +102,7 @@ func TestRollingUpgrade(t *testing.T) {
 	c.expectProgress(load)
 	if featureLevels(t, c.target)[levelFeature] > before[levelFeature] {
 		n.Stop(t)
-		expectRefusal(t, previous, n)
+		expectRefusal(t, previous, n, "release that supports level")
 		n.Restart(t)
 		n.AwaitReady(t)
 		c.expectProgress(load)

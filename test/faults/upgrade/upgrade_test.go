@@ -67,14 +67,14 @@ func expectUpgradeNote(t *testing.T, to target, want bool) {
 }
 
 // expectRefusal checks that binary refuses the directory of a stopped node, and leaves it unchanged.
-func expectRefusal(t *testing.T, binary string, n *subject.Node) {
+func expectRefusal(t *testing.T, binary string, n *subject.Node, reason string) {
 	t.Helper()
 	before := checksums(t, n.Dir)
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	out, err := exec.CommandContext(ctx, binary, "serve", "--set", "log.dirs="+n.Dir,
 		"--set", "listeners=PLAINTEXT://"+n.Address, "--set", "moldau.http.listener=").CombinedOutput()
-	if err == nil || !strings.Contains(string(out), "release that supports level") {
+	if err == nil || !strings.Contains(string(out), reason) {
 		t.Errorf("the previous build has exited with %v:\n%s", err, out)
 	}
 	if after := checksums(t, n.Dir); !maps.Equal(after, before) {

@@ -35,7 +35,7 @@ var journalMutants = []mutant{
 	{
 		name:    "earlier-run-replayed",
 		bug:     "a replay takes the commits of an earlier run for those of the last",
-		oldText: "h.key == r.state.key && ",
+		oldText: "h.key == s.key && ",
 		newText: "",
 		tests:   []string{"TestCommitsOfAnEarlierRunDoNotCount"},
 	},
@@ -59,6 +59,27 @@ var journalMutants = []mutant{
 		oldText: "if err := p.releaseFromJournal(log); err != nil {\n\t\treturn p.abandon",
 		newText: "if err := error(nil); err != nil {\n\t\treturn p.abandon",
 		tests:   simulated,
+	},
+	{
+		name:    "vouches-for-all-topics",
+		bug:     "a replica of an unsynced topic stays eligible after a power loss",
+		oldText: "!keptAllWrites && !synced[c.topic.ID]",
+		newText: "!keptAllWrites && len(synced) == 0",
+		tests:   simulated,
+	},
+	{
+		name:    "missing-state-unnoticed",
+		bug:     "a broker vouches for its logs although the state of its journal is gone",
+		oldText: "errors.Is(err, fs.ErrNotExist) && !isMarked",
+		newText: "errors.Is(err, fs.ErrNotExist)",
+		tests:   simulated,
+	},
+	{
+		name:    "vouches-despite-damage",
+		bug:     "a directory with a damaged journal still lists its topics as synced",
+		oldText: "if err := removeDurably(e.FS, path, SyncedTopicsName); err != nil {",
+		newText: "if err := error(nil); err != nil {",
+		tests:   []string{"TestDamagedJournalIsReportedAndSetAside"},
 	},
 	{
 		name:    "leader-requests-no-sync",

@@ -41,6 +41,8 @@ type HealthOptions struct {
 	DiskTimer *env.DiskTimer
 	// Overdue returns the leaders from which a response to a fetch is overdue.
 	Overdue func() []health.Outage
+	// TakeQuickestSync returns the health.DiskSample.Sync of a directory.
+	TakeQuickestSync func(dir string) time.Duration
 	// ProbeDisks writes to and syncs each disk.
 	ProbeDisks func()
 	// Dial returns nil if a broker answers on a new connection to its inter-broker listener.
@@ -109,7 +111,7 @@ func (h *Health) MayBeDeposed(p *metadata.Partition) bool {
 // suspects of being unable to work.
 func (h *Health) answered(v health.Verdict) {
 	h.update(func(m *health.Monitor, now time.Time) {
-		if wantsProbe := m.Answered(v, now); wantsProbe {
+		if wantsProbe := m.Answered(h.opt.Config.Static.NodeID, v, now); wantsProbe {
 			h.probeWanted.Notify()
 		}
 	})
@@ -163,7 +165,7 @@ func (h *Health) sample() {
 	leader, _ := h.opt.Metadata.Raft().WatchLeader()
 	s := health.Sample{Image: h.opt.Metadata.Committed(), Overdue: h.opt.Overdue(), HasController: leader != nil}
 	for _, d := range h.opt.Disks {
-		var sample health.DiskSample
+		sample := health.DiskSample{Sync: h.opt.TakeQuickestSync(d.Dir)}
 		sample.File, sample.Latency = h.opt.DiskTimer.Slowest(d.Dir)
 		if d.Device != nil {
 			sample.Counters = health.DiskCounters(d.Device())

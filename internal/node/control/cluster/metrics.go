@@ -13,6 +13,8 @@ import (
 	"github.com/moldau/moldau/internal/kit/metric"
 	"github.com/moldau/moldau/internal/node/control/quorum"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/staterecord"
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // controllerPrefix starts the names of Kafka's KafkaController metrics.
@@ -22,6 +24,7 @@ const controllerPrefix = "kafka_controller_kafkacontroller_"
 func (c *Controller) WriteMetrics(w *metric.Writer) {
 	q := c.opt.Metadata.Quorum()
 	writeController(w, q, c.opt.Metadata.Image())
+	writeUpgrade(w, c.opt.Metadata.Image())
 	writeControllerCounters(w, c.Stats())
 	writeQuorumReplicas(w, q, c.opt.Metadata.Raft().Observers, c.opt.Env.Clock.Now())
 }
@@ -61,6 +64,23 @@ func writeController(w *metric.Writer, q quorum.Status, applied *metadata.Image)
 		"Offset of the last metadata record that this node applied", int(applied.Offset()))
 	w.IntGauge(controllerPrefix+"lastcommittedrecordoffset", "Offset of the last committed metadata record",
 		int(q.HighWatermark)-1)
+}
+
+// writeUpgrade compares the cluster with the release of this node.
+func writeUpgrade(w *metric.Writer, im *metadata.Image) {
+	level := im.Feature(wire.MoldauVersionFeature) // 0 while the cluster forms
+	w.BoolGauge("moldau_upgrade_unfinished", "1 until the upgrade to this node's release is finalized",
+		level > 0 && level < wire.MoldauVersionMax)
+	isEarlier := func(f staterecord.Feature) bool {
+		return f.Name == wire.MoldauVersionFeature && f.Max < wire.MoldauVersionMax
+	}
+	behind := 0
+	for b := range im.Brokers() {
+		if slices.ContainsFunc(b.Features, isEarlier) {
+			behind++
+		}
+	}
+	w.IntGauge("moldau_upgrade_brokers_behind", "Registered brokers with an earlier release than this node", behind)
 }
 
 // writeControllerCounters writes what this node has done as the active controller.

@@ -29,7 +29,7 @@ func (lm *Manager) Integrity(p *partition.Partition) Integrity {
 	// syncedTopics lists the topics that had flush.messages=1. It is nil if the file with that list
 	// is absent or malformed, as after a restore or a repair.
 	existedAtStart := lm.atStart.image.TopicByID(p.ID) != nil
-	mayLackWrites := d.lostPower() && existedAtStart && !d.previousRun.syncedTopics[p.ID]
+	mayLackWrites := existedAtStart && d.mayHaveLostRecords(p.ID)
 	// A replica has discarded its tail if it became the leader with a log that did not continue the
 	// remote log. Any committed records after the remote log were lost then.
 	intact := !p.DiscardedTail() && !mayLackWrites

@@ -54,7 +54,7 @@ func (lm *Manager) closeDeletedLog(d *logDir, l deletedLog) (note logdir.SetAsid
 			return note, err
 		}
 		highWatermark = lm.savedOffset(highWatermarks, p)
-		l.mayLackRecords = d.lostPower()
+		l.mayLackRecords = d.mayHaveLostRecords(p.ID)
 	}
 	defer log.Discard()
 	start := log.Start()

@@ -90,12 +90,7 @@ func (lm *Manager) measureSpace(d *logDir) (partition.Space, error) {
 	if err != nil {
 		return partition.Space{}, err
 	}
-	// The reserve is the space that producers may not fill. It is for metadata, offsets and the
-	// like.
-	space := partition.Space{Total: total, Free: free, Reserve: lm.config.DiskReserve}
-	if space.Reserve < 0 { // not configured
-		space.Reserve = partition.DefaultReserve(total)
-	}
+	space := partition.Space{Total: total, Free: free, Reserve: lm.diskReserve(total)}
 	if d.preallocated.isPossible && space.Spare() < 0 {
 		lm.measurePreallocated(d)
 	} else {
@@ -104,6 +99,15 @@ func (lm *Manager) measureSpace(d *logDir) (partition.Space, error) {
 	}
 	space.Free += d.preallocated.bytes.Load()
 	return space, nil
+}
+
+// diskReserve returns the space that producers may not fill on a volume of total bytes. It is for metadata, offsets
+// and the like.
+func (lm *Manager) diskReserve(total int64) int64 {
+	if lm.config.DiskReserve < 0 { // not configured
+		return partition.DefaultReserve(total)
+	}
+	return lm.config.DiskReserve
 }
 
 // measurePreallocated updates d.preallocated. That takes a system call for each log, so it reuses a result

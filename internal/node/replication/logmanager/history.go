@@ -25,9 +25,6 @@ const markInterval = 100 * time.Millisecond
 // change to the logs.
 func (u *Update) DependOn(im *metadata.Image) {
 	u.lm.undelete.image.Store(im)
-	if im.IsDurableByDefault() {
-		u.lm.journals.allow.Do(func() { close(u.lm.journals.allowed) })
-	}
 	u.lm.history.mark.Store(&logdir.HistoryMark{Position: im.Position(), NextProducerID: im.NextProducerID()})
 }
 

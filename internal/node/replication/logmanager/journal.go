@@ -2,16 +2,24 @@ package logmanager
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
+	"slices"
 	"time"
 
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/node/replication/partition"
+	"github.com/moldau/moldau/internal/store/journal"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
 
-// journalRetryInterval is the time until a directory tries again to open its journal.
-const journalRetryInterval = 10 * time.Second
+// journalCheckInterval is the time until a directory tries again to open its journal, or looks for its files.
+const journalCheckInterval = 10 * time.Second
+
+const journalLoss = "acknowledged records of the last 30 seconds before the machine restarted may be missing; " +
+	"partitions that have other replicas copy them from there"
 
 // replayJournal completes the segments of d with what only the previous run's journal has. No log is open yet,
 // so those that stay offline, or are set aside or deleted, get their records too.
@@ -25,63 +33,90 @@ func (lm *Manager) replayJournal(d *logDir) error {
 	if replay.Restored > 0 {
 		lm.logger.Info("restored records from the journal", "directory", d.path, "partitions", replay.Restored)
 	}
-	if replay.Damage != nil {
-		d.previousRun.journalDamage = replay.Damage
-		lm.logger.Error("the journal was damaged, and has been replaced", "directory", d.path,
-			"cause", replay.Damage, "effect", d.describeJournalLoss())
+	switch {
+	case replay.SetAside != "":
+		lm.logger.Error("the journal was damaged, and has been set aside", "directory", d.path,
+			"cause", replay.Damage, "file", replay.SetAside, "effect", journalLoss)
+	case replay.Damage != nil:
+		lm.logger.Warn("the journal was damaged, and has been replaced", "directory", d.path,
+			"cause", replay.Damage, "effect", "none, because the machine has not restarted")
 	}
-	return nil
+	rings, err := d.DamagedRings()
+	d.damagedRings.Store(&rings)
+	return err
 }
 
-func (d *logDir) describeJournalLoss() string {
-	if !d.lostPower() {
-		return "the machine has not restarted, so the logs have all their records"
-	}
-	return "acknowledged records of the last 30 seconds before the crash may be missing; " +
-		"partitions that have other replicas copy them from there"
-}
-
-// JournalWarnings describes the journals that were found damaged at the start. They are not among the Problems,
-// because the broker serves all partitions.
+// JournalWarnings describes the damaged journals that are set aside. They are not among the Problems, because the
+// broker serves all partitions.
 func (lm *Manager) JournalWarnings() (all []string) {
 	for _, d := range lm.dirs {
-		if cause := d.previousRun.journalDamage; cause != nil && d.lostPower() {
-			all = append(all, fmt.Sprintf("the journal of log directory %s was damaged (%v): %s; "+
-				"check the disk, and restart the broker to end this warning", d.path, cause, d.describeJournalLoss()))
+		for _, ring := range *d.damagedRings.Load() {
+			all = append(all, fmt.Sprintf("the journal of log directory %s was damaged: %s; "+
+				"check the disk, see what is left with 'moldau log dump --records %s', and then delete that file",
+				d.path, journalLoss, humanize.ShellWord(ring)))
 		}
 	}
 	return all
 }
 
-// runJournal opens the journal of d once the cluster may use one, and runs it until ctx is done. The previous
-// release would ignore it, and lose its records.
-func (lm *Manager) runJournal(ctx context.Context, d *logDir) {
-	select {
-	case <-lm.journals.allowed:
-	case <-ctx.Done():
-		return
-	}
+// forgetDeletedRings ends the warnings about the rings that an operator has deleted.
+func (d *logDir) forgetDeletedRings() {
+	rings := slices.DeleteFunc(slices.Clone(*d.damagedRings.Load()), func(path string) bool {
+		_, err := d.fs.Stat(path)
+		return errors.Is(err, fs.ErrNotExist)
+	})
+	d.damagedRings.Store(&rings)
+}
+
+// keepJournalOpen opens the journal of d, and again whenever someone has deleted one of its files, until ctx is done.
+func (lm *Manager) keepJournalOpen(ctx context.Context, d *logDir) {
 	ringBytes := d.fs.RingBytes(d.path)
-	if ringBytes == 0 {
-		return
-	}
-	for !lm.openJournal(ctx, d, ringBytes) {
-		if env.Sleep(ctx, lm.env.Clock, journalRetryInterval) != nil {
-			return
+	isWanted := ringBytes > 0 || journal.HasRing(d.fs, d.path) // where syncs cost nothing, only an existing one
+	for isOpen := false; ctx.Err() == nil; {
+		if isOpen && d.journalWriter.Journal.HasLostFile() {
+			isOpen = !lm.closeJournal(d)
+			isWanted = ringBytes > 0
 		}
+		if !isOpen && isWanted {
+			isOpen = lm.openJournal(ctx, d, ringBytes)
+		}
+		d.forgetDeletedRings()
+		_ = env.Sleep(ctx, lm.env.Clock, env.UntilTick(lm.env.Clock, journalCheckInterval)) // fails if ctx is done
 	}
-	d.journalWriter.Run(ctx.Done())
+}
+
+// closeJournal fails if the disk is full or has failed, which the monitor reports.
+func (lm *Manager) closeJournal(d *logDir) (ok bool) {
+	if d.journalWriter.Close() != nil || logdir.DiscardJournal(d.fs, d.path) != nil {
+		return false
+	}
+	lm.logger.Warn("a file of the journal was deleted or shortened; its records are synced, and it will be replaced",
+		"directory", d.path)
+	return true
 }
 
 // openJournal fails if the disk is nearly full or has failed, which the monitor reports.
 func (lm *Manager) openJournal(ctx context.Context, d *logDir, ringBytes int64) (ok bool) {
-	if d.handle.Failure() != nil || d.handle.Space().Level >= partition.SpaceThrottled {
+	if d.handle.Failure() != nil || !lm.hasRoomForJournal(d, ringBytes) {
 		return false
 	}
-	err := d.journalWriter.Open(ctx, ringBytes)
+	err := d.journalWriter.Open(ctx, ringBytes, func() error { return logdir.MarkJournalOpen(d.fs, d.path) })
 	if err != nil && ctx.Err() == nil {
 		lm.logger.Warn("cannot open the journal; small writes are slower until it can be opened",
 			"directory", d.path, "error", err)
 	}
 	return err == nil
+}
+
+// hasRoomForJournal reports whether producers would not be throttled with a ring in d. All log directories may be on
+// its volume, and create theirs at the same time.
+func (lm *Manager) hasRoomForJournal(d *logDir, ringBytes int64) bool {
+	total, free, err := d.fs.Space(d.path)
+	if err != nil {
+		return true // as for producers
+	}
+	if !journal.HasRing(d.fs, d.path) {
+		free -= ringBytes * int64(len(lm.dirs))
+	}
+	return partition.LevelOf(total, free, lm.diskReserve(total)) < partition.SpaceThrottled
 }

@@ -48,7 +48,6 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/filecache"
-	"github.com/moldau/moldau/internal/store/journal"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
 
@@ -98,11 +97,6 @@ type Manager struct {
 		stopping atomic.Bool // queued logs are no longer opened
 	}
 
-	journals struct {
-		allow   sync.Once
-		allowed chan struct{} // closed once the cluster's level allows a journal
-	}
-
 	// These fields track the recovery at startup.
 	firstUpdate    sync.Once
 	recovery       recoveryTracker
@@ -143,7 +137,7 @@ type Manager struct {
 type previousRun struct {
 	identity *logdir.Identity  // nil if all directories are new
 	clean    bool              // every directory had a clean shutdown marker
-	epoch    ident.BrokerEpoch // its broker epoch if none of its writes can be lost, or else -1
+	epoch    ident.BrokerEpoch // its broker epoch, or -1 if the directories do not agree
 	// takenMarkers holds the broker epochs of the clean shutdown markers that Load has removed. Start
 	// clears it, because logs may be opened from then on.
 	takenMarkers map[*logDir]ident.BrokerEpoch
@@ -177,7 +171,6 @@ func Open(opt Options) (*Manager, error) {
 	lm.previousRun.takenMarkers = make(map[*logDir]ident.BrokerEpoch)
 	lm.pools.Producers.Max = int(opt.ProducerStateBytes / commitlog.ProducerBytes)
 	lm.pools.Producers.Exceeded = env.NewSignal()
-	lm.journals.allowed = make(chan struct{})
 	lm.monitor.wake = env.NewSignal()
 	lm.cleaner = newCleaner(lm)
 	lm.checkpointRequests.wake = env.NewSignal()
@@ -235,8 +228,8 @@ func (lm *Manager) Start(opt StartOptions) {
 	lm.undelete.noteMissing(lm.env.ClusterClock().Now()) // a broker that is down keeps nothing
 	clear(lm.previousRun.takenMarkers)                   // from now on, closeLogs writes the markers
 
-	// A killed process loses no writes, because the page cache survives. The next start may then
-	// report this broker epoch to the controller, as after a clean shutdown (KIP-966).
+	// A killed process loses no writes, and a power loss none of a synced topic. The next start may
+	// then report this broker epoch to the controller, as after a clean shutdown (KIP-966).
 	lm.recordEpoch(opt.Controller.Epoch())
 	lm.syncedTopics = newSyncedTopics(lm, opt.Image)
 	lm.startWorkers(int(lm.config.RecoveryThreadsPerDir))
@@ -247,7 +240,8 @@ func (lm *Manager) Start(opt StartOptions) {
 	lm.tasks.Go("truncate logs", lm.serveCheckpointRequests)
 	for _, d := range lm.dirs {
 		lm.tasks.Go("flusher", func(ctx context.Context) { d.flusher.Run(ctx.Done(), lm.CheckpointRecoveryPoints) })
-		lm.tasks.Go("journal", func(ctx context.Context) { lm.runJournal(ctx, d) })
+		lm.tasks.Go("journal", func(ctx context.Context) { d.journalWriter.Run(ctx.Done()) })
+		lm.tasks.Go("journal files", func(ctx context.Context) { lm.keepJournalOpen(ctx, d) })
 	}
 }
 
@@ -317,7 +311,7 @@ func (lm *Manager) closeLogs(epoch ident.BrokerEpoch) map[*partition.Directory]e
 		if dirty[d.handle] || d.handle.Failure() != nil {
 			continue
 		}
-		if err := journal.Discard(d.fs, d.path); err != nil { // all its logs are flushed
+		if err := logdir.DiscardJournal(d.fs, d.path); err != nil { // all its logs are flushed
 			failures[d.handle] = fmt.Errorf("discard the journal: %w", err)
 			continue
 		}

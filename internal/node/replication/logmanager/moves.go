@@ -375,7 +375,7 @@ func (lm *Manager) promoteFutureLog(m *move, from *logDir, future *commitlog.Log
 		return lm.openFutureLog(m.to, p, m.to.PartitionDir(p.Name), true /* clean */)
 	}
 	// Move calls prepare and then finish, with appends blocked.
-	err := p.Move(m.to.handle, prepare, finish)
+	err := p.Move(m.to.handle, m.to.flusher, prepare, finish)
 	close(replaced)
 	// p takes over the checkpoint entries in the destination, or they are obsolete after a failure.
 	lm.claimCheckpoints(m.to, p, err == nil /* hasLog */)

@@ -47,10 +47,12 @@ func (lm *Manager) Load(id logdir.Identity) error {
 			return err
 		}
 	}
-	lm.previousRun.epoch = lm.findPreviousEpoch() // its broker epoch, or -1 if it may have lost writes
+	lm.previousRun.epoch = lm.findPreviousEpoch()
 	// The clean shutdown markers are gone now. If this process is killed before it registers, the
-	// next one learns from each directory's broker epoch file that no write was lost (KIP-966).
-	lm.recordEpoch(lm.previousRun.epoch)
+	// next one learns the epoch from each directory's broker epoch file (KIP-966).
+	if lm.previousRun.clean || lm.previousRun.epoch < 0 {
+		lm.recordEpoch(lm.previousRun.epoch)
+	}
 
 	lm.disposeFutureLogs() // the unfinished copies of moves between directories
 	return lm.recoverMoves()
@@ -120,6 +122,9 @@ func (lm *Manager) loadDir(d *logDir) error {
 				logdir.ErrForeign, other.path, d.path, d.id)
 		}
 	}
+	if err := lm.replayJournal(d); err != nil {
+		return err
+	}
 	epoch, clean, err := d.TakeCleanMarker()
 	if err != nil {
 		return err
@@ -138,9 +143,6 @@ func (lm *Manager) loadDir(d *logDir) error {
 	// The boot ID changes when the machine restarts, so it tells a killed process from a power
 	// loss.
 	if d.previousRun.shutdown, err = d.BeginBoot(lm.env.BootID(), hasLostNothing); err != nil {
-		return err
-	}
-	if err := lm.replayJournal(d); err != nil {
 		return err
 	}
 	if err := d.load(); err != nil {

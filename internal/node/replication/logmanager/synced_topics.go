@@ -32,6 +32,9 @@ type syncedTopics struct {
 		listed map[*logDir]map[ident.TopicID]bool // the content of the files; nil if absent
 		stale  map[*logDir]bool                   // the last write failed
 		wanted map[ident.TopicID]bool             // the topics with flush.messages=1
+		// left has the topics that have no replica here any more. They stay listed while logs are being set aside for
+		// an undelete, which would otherwise count as incomplete after a power loss.
+		left map[ident.TopicID]bool
 		// isSaved means that each file lists the wanted topics. Most metadata changes then cost nothing here.
 		isSaved bool
 		// postponed holds the settings of listed topics that are to stop syncing. They take effect
@@ -48,6 +51,7 @@ func newSyncedTopics(lm *Manager, atStart *metadata.Image) *syncedTopics {
 	t.mu.listed = make(map[*logDir]map[ident.TopicID]bool)
 	t.mu.stale = make(map[*logDir]bool)
 	t.mu.wanted = make(map[ident.TopicID]bool)
+	t.mu.left = make(map[ident.TopicID]bool)
 	t.mu.postponed = make(map[ident.TopicID]*partition.Settings)
 	t.mu.recovering = atStart
 	for _, d := range lm.dirs {
@@ -59,6 +63,7 @@ func newSyncedTopics(lm *Manager, atStart *metadata.Image) *syncedTopics {
 // configureLocked records the new settings of a topic and returns those that its partitions may use
 // now.
 func (t *syncedTopics) configureLocked(id ident.TopicID, s *partition.Settings) *partition.Settings {
+	delete(t.mu.left, id)
 	if s.FlushMessages == 1 {
 		t.mu.isSaved = t.mu.isSaved && t.mu.wanted[id]
 		t.mu.wanted[id] = true
@@ -80,6 +85,13 @@ func (t *syncedTopics) forgetLocked(id ident.TopicID) {
 	t.mu.isSaved = t.mu.isSaved && !t.mu.wanted[id]
 	delete(t.mu.wanted, id)
 	delete(t.mu.postponed, id)
+}
+
+func (t *syncedTopics) forgetLeftLocked() {
+	for id := range t.mu.left {
+		t.forgetLocked(id)
+	}
+	clear(t.mu.left)
 }
 
 // isListedLocked reports whether any online directory lists the topic. Failed directories are

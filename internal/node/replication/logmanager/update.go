@@ -122,7 +122,7 @@ func (u *Update) DeletePartition(delta *metadata.Delta, id ident.TopicID, index 
 		u.lm.removeDamagedCopies(p) // the faulty logs that were kept when p replaced them
 	}
 	if !u.hostsAny(delta.New.TopicByID(id)) {
-		u.lm.syncedTopics.forgetLocked(id)
+		u.lm.syncedTopics.mu.left[id] = true
 	}
 }
 
@@ -141,6 +141,9 @@ func (u *Update) hostsAny(topic *metadata.Topic) bool {
 func (u *Update) Commit() {
 	lm := u.lm
 	defer lm.syncedTopics.mu.Unlock()
+	if lm.undelete.pending.Load() == 0 {
+		lm.syncedTopics.forgetLeftLocked()
+	}
 	lm.syncedTopics.saveLocked()
 	if all := u.offlineSole; len(all) > 0 {
 		lm.logger.Error("partitions are offline",

@@ -61,7 +61,7 @@ func (p *Partition) AppendWith(
 	}
 	tookOffline := err != nil && code == errcode.KafkaStorageError && toNotify.stateChanged
 	if tookOffline {
-		p.flusher.logger.Error("append failed; partition is offline", "partition", p.Name.String(), "error", err)
+		p.flusher().logger.Error("append failed; partition is offline", "partition", p.Name.String(), "error", err)
 	}
 	p.notify(toNotify)
 	return res, code, err
@@ -90,7 +90,7 @@ func (p *Partition) appendAndAddWaiter(
 	case res.Pending:
 		p.mu.waiting.add(pending)
 	case code != errcode.None, w == nil, p.HighWatermark() >= pending.end:
-	case p.mu.leader.DelayAck(pending.end, opts.FetchTimes, p.flusher.env.Clock.Now()):
+	case p.mu.leader.DelayAck(pending.end, opts.FetchTimes, p.flusher().env.Clock.Now()):
 		res.Pending = true
 		p.mu.delayed.add(pending)
 	case p.mu.leader.SyncedEnd() < pending.end:
@@ -149,7 +149,7 @@ func (p *Partition) appendLocked(
 			leader.RequireSync(res.Last + 1)
 			p.requestSync(opts.Commit)
 		}
-		leader.Appended(res.Last+1, p.flusher.env.Clock.Now())
+		leader.Appended(res.Last+1, p.flusher().env.Clock.Now())
 		toNotify = p.publishHighWatermarkLocked()
 		// committed and appended are the new bytes for the waiting fetches of consumers and of
 		// followers. If exactly this batch was committed, its size counts towards fetch.min.bytes.
@@ -207,13 +207,13 @@ func (p *Partition) requestFlushLocked(bytes, records int64, pending *PendingCom
 	p.logDir.Load().written.Add(bytes)
 	// The flusher counts the unsynced bytes of the whole directory, and syncs early above its
 	// limit.
-	unsynced := p.flusher.unsynced.Add(bytes)
+	unsynced := p.flusher().unsynced.Add(bytes)
 	hasBecomeBulk := unsynced > bulkBytes && unsynced-bytes <= bulkBytes
-	if hasBecomeBulk || unsynced > p.flusher.unsyncedMax {
-		p.flusher.wakeBackground()
+	if hasBecomeBulk || unsynced > p.flusher().unsyncedMax {
+		p.flusher().wakeBackground()
 	}
 	p.mu.unsynced.bytes += bytes
-	p.flusher.requestWriteback(p)
+	p.flusher().requestWriteback(p)
 	if p.syncsEachAppendLocked() {
 		p.mu.unsynced.rolled = false // the journal takes nothing from a new segment before a flush
 		p.requestSync(pending)
@@ -242,7 +242,7 @@ func (p *Partition) syncsEachAppendLocked() bool {
 // scheduleFlushLocked schedules a background flush of the log within d.
 func (p *Partition) scheduleFlushLocked(d time.Duration) {
 	p.mu.unsynced.flushScheduled = true
-	p.flusher.schedule(p, p.flusher.nextTick(d))
+	p.flusher().schedule(p, p.flusher().nextTick(d))
 }
 
 // Flush syncs the log and, for a durable topic, advances the high watermark. Appends continue
@@ -308,7 +308,7 @@ func (p *Partition) finishFlushLocked(log *commitlog.Log, err error) (toNotify n
 			p.scheduleFlushLocked(p.settings.Load().flushInterval())
 		case p.mu.unsynced.flushScheduled:
 			p.mu.unsynced.flushScheduled = false
-			p.flusher.unschedule(p)
+			p.flusher().unschedule(p)
 		}
 		// The log may be waiting to be replaced with an empty one at the end of the remote log. If
 		// the files for that could not be created, this flush was scheduled to retry it.
@@ -322,8 +322,8 @@ func (p *Partition) countSyncedLocked(remaining int64) {
 	if synced := p.mu.unsynced.bytes - remaining; synced > 0 { // concurrent appends can make it negative
 		p.recentlySynced.Store(p.mu.unsynced.lastSynced + synced)
 		p.mu.unsynced.lastSynced = synced
-		if p.flusher.syncedSinceCheckpoint.Add(synced) >= p.flusher.unsyncedMax {
-			p.flusher.wakeBackground() // to checkpoint the recovery points
+		if p.flusher().syncedSinceCheckpoint.Add(synced) >= p.flusher().unsyncedMax {
+			p.flusher().wakeBackground() // to checkpoint the recovery points
 		}
 	}
 	p.setUnsyncedLocked(remaining)
@@ -331,7 +331,7 @@ func (p *Partition) countSyncedLocked(remaining int64) {
 
 // setUnsyncedLocked sets this log's unsynced byte count to n and adjusts the flusher's total.
 func (p *Partition) setUnsyncedLocked(n int64) {
-	p.flusher.unsynced.Add(n - p.mu.unsynced.bytes)
+	p.flusher().unsynced.Add(n - p.mu.unsynced.bytes)
 	p.mu.unsynced.bytes = n
 }
 

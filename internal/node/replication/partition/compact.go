@@ -48,7 +48,7 @@ func (p *Partition) Compact(
 			return commitlog.CompactionStats{}, err
 		}
 	}
-	o.Volume = p.flusher.volume
+	o.Volume = p.flusher().volume
 	var c *commitlog.Compaction
 	err := p.WithLog(func(log *commitlog.Log) (err error) {
 		o.Limit = min(o.Limit, p.LastStableOffset())
@@ -119,7 +119,7 @@ func (p *Partition) raiseRemovalsEndLocked(end moldau.Offset) {
 // range that it cleans. The follower would otherwise have to start its copy again, because it may
 // have the records that they delete.
 func (p *Partition) maybeKeepDeletionsLocked(c *commitlog.Compaction) {
-	if p.mu.leader != nil && p.mu.leader.HasFollowerCopyingBelow(c.End(), p.flusher.env.Clock.Now()) {
+	if p.mu.leader != nil && p.mu.leader.HasFollowerCopyingBelow(c.End(), p.flusher().env.Clock.Now()) {
 		c.KeepDeletions()
 	}
 }

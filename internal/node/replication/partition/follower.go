@@ -41,7 +41,7 @@ func (p *Partition) NextFetch(epoch ident.LeaderEpoch, resume func()) (replica.F
 			p.requestSync(nil /* pending */)
 			reason = ErrSyncPending
 		case p.OutrunsDisk():
-			p.flusher.copies.addWaiter(p)
+			p.flusher().copies.addWaiter(p)
 		case p.mu.creating == nil && p.checkpointRequest.Load() == nil: // no disk work is pending
 			return pos, nil
 		}
@@ -165,7 +165,7 @@ func (p *Partition) handleFetchLocked(
 		p.checkpointRequest.Store(&CheckpointRequest{})
 	}
 	if err != nil {
-		p.flusher.logger.Error("append of replicated records failed; partition is offline",
+		p.flusher().logger.Error("append of replicated records failed; partition is offline",
 			"partition", p.Name.String(), "error", err)
 		return replica.Action{Kind: replica.Retry}, p.failLocked(err)
 	}

@@ -105,7 +105,7 @@ func (t InterruptedTxn) Resolve(outcome txn.Outcome) {
 		}
 	}
 	if outcome == txn.OutcomeUnknown {
-		p.flusher.logger.Warn("aborted a transaction that ended while its topic was deleted; its outcome is unknown",
+		p.flusher().logger.Warn("aborted a transaction that ended while its topic was deleted; its outcome is unknown",
 			"partition", p.Name.String(), "producer", int64(t.Producer.ID),
 			"first_offset", int64(t.first), "last_offset", int64(t.last))
 	}

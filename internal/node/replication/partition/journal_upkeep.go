@@ -48,6 +48,8 @@ func (w *JournalWriter) runCheckpoints(stop <-chan struct{}) {
 
 // checkpoint flushes the logs that have entries in the journal, and frees the ring.
 func (w *JournalWriter) checkpoint() error {
+	w.checkpointing.Lock()
+	defer w.checkpointing.Unlock()
 	return w.Journal.Checkpoint(func(logs []*commitlog.Log) error {
 		used, _ := w.Journal.Usage()
 		w.flusher.flushLogs(logs, used) // the journal sees which of them are flushed

@@ -27,6 +27,7 @@ type JournalWriter struct {
 
 	wake          env.Signal // of runCommits
 	checkpointDue env.Signal // of runCheckpoints
+	checkpointing sync.Mutex
 	mu            struct {
 		sync.Mutex
 		queue        []*Partition
@@ -57,13 +58,27 @@ func NewJournalWriter(dir *Directory, fsys env.FS, flusher *Flusher) *JournalWri
 	return w
 }
 
-// Open opens the journal, as journal.Journal.Open does.
-func (w *JournalWriter) Open(ctx context.Context, newRingBytes int64) error {
+// Open opens the journal, as journal.Journal.Open does. It takes commits once mark has recorded that.
+func (w *JournalWriter) Open(ctx context.Context, newRingBytes int64, mark func() error) error {
 	var key [8]byte
 	w.flusher.env.Rand(key[:])
-	err := w.Journal.Open(ctx, binary.BigEndian.Uint64(key[:]), newRingBytes)
-	w.isOpen.Store(err == nil)
-	return err
+	if err := w.Journal.Open(ctx, binary.BigEndian.Uint64(key[:]), newRingBytes); err != nil {
+		return err
+	}
+	if err := mark(); err != nil {
+		w.Journal.Close()
+		return err
+	}
+	w.isOpen.Store(true)
+	return nil
+}
+
+// Close closes the journal and flushes the logs that have entries in it. The logs are then synced in place until the
+// next Open. After an error, the call may be repeated.
+func (w *JournalWriter) Close() error {
+	w.isOpen.Store(false)
+	w.Journal.Close()
+	return w.checkpoint()
 }
 
 // Run commits and checkpoints until stop is closed. Logs that still wait then are synced when they are closed.
@@ -84,7 +99,7 @@ func (p *Partition) requestSync(pending *PendingCommit) {
 		p.syncInPlace()
 		return
 	}
-	if !p.awaitsCommit.Swap(true) {
+	if p.committer.Swap(w) != w {
 		w.mu.Lock()
 		w.mu.queue = append(w.mu.queue, p)
 		w.mu.Unlock()
@@ -95,17 +110,24 @@ func (p *Partition) requestSync(pending *PendingCommit) {
 // syncInPlace queues p for the workers of its flusher.
 func (p *Partition) syncInPlace() {
 	atOnce := syncplan.SyncsMax
-	if w := p.flusherDir.journalWriter; w != nil {
+	if w := p.LogDir().journalWriter; w != nil {
 		atOnce = w.disk().SyncsAtOnce(w.flusher.env.Clock.Now())
 	}
-	p.flusher.enqueue(p, atOnce)
+	p.flusher().enqueue(p, atOnce)
 }
 
-// AwaitsSync reports whether the partition is queued for a commit or a sync in place.
+// AwaitsSync reports whether the topic is synced, and the log has records that are not durable.
 func (p *Partition) AwaitsSync() bool {
-	p.flusher.mu.Lock()
-	defer p.flusher.mu.Unlock()
-	return p.flushState.queued || p.awaitsCommit.Load()
+	log := p.Log()
+	return log != nil && p.Settings().durable() && log.Durable() < log.End()
+}
+
+// HasRequestedSync reports whether the partition is queued for a commit or a sync in place.
+func (p *Partition) HasRequestedSync() bool {
+	f := p.flusher()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.mu.requests[p] == syncQueued || p.committer.Load() != nil
 }
 
 // commitQueued needs the turn; see commit_turn.go.
@@ -129,7 +151,7 @@ func (w *JournalWriter) choose(p *Partition, log *commitlog.Log, shared int64) s
 	r := syncplan.Request{
 		Bytes:         log.UnsyncedBytes(),
 		RecentBytes:   p.recentlySynced.Load(),
-		OthersInPlace: int(p.flusher.inPlace.Load()),
+		OthersInPlace: int(w.flusher.inPlace.Load()),
 		Shared:        shared,
 	}
 	return w.disk().Choose(r, w.flusher.env.Clock.Now())
@@ -177,6 +199,7 @@ func (w *JournalWriter) write() {
 	end := w.flusher.env.Clock.Now()
 	took := end.Sub(start)
 	w.flusher.SyncDuration.Observe(took)
+	w.flusher.NoteSync(took)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.mu.disk = w.mu.disk.After(syncplan.Commit{Bytes: bytes, SmallestLog: w.smallestLog, Duration: took}, end)
@@ -207,9 +230,9 @@ func (w *JournalWriter) plan(ps []*Partition) (rest []*Partition) {
 		if total >= journal.CommitBytesMax/2 { // the logs may gain more before the commit reads them
 			return ps[i:]
 		}
-		p.awaitsCommit.Store(false)
+		isWaitingHere := p.committer.CompareAndSwap(w, nil) // it may have moved, and asked another writer
 		log := p.Log()
-		if log == nil {
+		if !isWaitingHere || log == nil {
 			continue
 		}
 		choice := w.choose(p, log, shared)
@@ -233,7 +256,7 @@ func (p *Partition) JournalID() journal.LogID {
 	return journal.LogID{Topic: p.ID, Partition: p.Name.Partition}
 }
 
-// releaseFromJournal must precede every change of log other than an append or the deletion of segments.
+// releaseFromJournal allows log to be truncated or compacted.
 func (p *Partition) releaseFromJournal(log *commitlog.Log) error {
 	if w := p.LogDir().journalWriter; w != nil {
 		return w.Journal.Release(p.JournalID(), log)

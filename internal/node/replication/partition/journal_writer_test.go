@@ -21,7 +21,7 @@ import (
 func (d *testDir) openJournal(ringBytes int64) {
 	d.t.Helper()
 	g := NewJournalWriter(d.logDir, d.watched, d.flusher)
-	if err := g.Open(d.t.Context(), ringBytes); err != nil {
+	if err := g.Open(d.t.Context(), ringBytes, func() error { return nil }); err != nil {
 		d.t.Fatal(err)
 	}
 	d.t.Cleanup(g.Journal.Close)
@@ -74,7 +74,8 @@ func TestManyLogsShareOneCommit(t *testing.T) {
 		}
 		time.Sleep(2 * eraseInterval)
 		ring, err := env.ReadFile(d.fs, "/data/"+journal.RingName, 1<<20)
-		if err != nil || len(bytes.Trim(ring, "\x00")) > 0 {
+		const stampBytes = 4096
+		if err != nil || len(bytes.Trim(ring[:len(ring)-stampBytes], "\x00")) > 0 {
 			t.Errorf("the ring is not erased: %v", err)
 		}
 		d.resetCalls("sync")
@@ -189,7 +190,7 @@ func TestFailedCheckpointKeepsTheJournal(t *testing.T) {
 		}
 		d.failOn("syncvolume", errDisk)
 		time.Sleep(3 * checkpointInterval)
-		contents, err := journal.Read(d.fs, "/data")
+		contents, err := journal.Read(d.fs, "/data", true)
 		if err != nil || len(contents.Logs) != 2 {
 			t.Errorf("the journal has %d logs: %v", len(contents.Logs), err)
 		}

@@ -185,7 +185,7 @@ func (p *Partition) setSettingsLocked(s *Settings) {
 	}
 	p.log.Load().Reconfigure(s.Log)
 	if p.mu.unsynced.flushScheduled {
-		p.flusher.scheduleIfEarlier(p, p.flusher.nextTick(s.flushInterval()))
+		p.flusher().scheduleIfEarlier(p, p.flusher().nextTick(s.flushInterval()))
 	}
 }
 
@@ -196,15 +196,15 @@ func (p *Partition) setSettingsLocked(s *Settings) {
 // finish, which returns the copy, opened at its final path. If finish fails, the partition goes
 // offline, because the copy may already be in place.
 //
-// Each directory has a flusher that syncs its logs. The old directory's keeps syncing this one
-// until the broker restarts. The caller owns the old log, which in-flight reads may still be using.
+// flusher is that of to. The caller owns the old log, which in-flight reads may still be using.
 func (p *Partition) Move(
 	to *Directory,
+	flusher *Flusher,
 	prepare func(*commitlog.Log) error,
 	finish func(old *commitlog.Log) (*commitlog.Log, error),
 ) error {
 	p.mu.Lock()
-	toNotify, err := p.moveLocked(to, prepare, finish)
+	toNotify, err := p.moveLocked(to, flusher, prepare, finish)
 	p.mu.Unlock()
 	p.notify(toNotify)
 	return err
@@ -212,6 +212,7 @@ func (p *Partition) Move(
 
 func (p *Partition) moveLocked(
 	to *Directory,
+	flusher *Flusher,
 	prepare func(*commitlog.Log) error,
 	finish func(old *commitlog.Log) (*commitlog.Log, error),
 ) (notifications, error) {
@@ -228,6 +229,7 @@ func (p *Partition) moveLocked(
 	}
 	p.cancelFlushLocked() // the copy is already synced
 	p.logDir.Store(to)
+	p.dirFlusher.Store(flusher)
 	p.log.Store(log)
 	p.resumeFetchesLocked() // a follower may have waited for a sync
 	if p.mu.leader != nil {

@@ -111,7 +111,7 @@ func (p *Partition) appendRunsLocked(runs [][]byte, written moldau.Timestamp) (n
 	if log.End() == before {
 		return notifications{}, err
 	}
-	p.mu.leader.Appended(log.End(), p.flusher.env.Clock.Now())
+	p.mu.leader.Appended(log.End(), p.flusher().env.Clock.Now())
 	toNotify := p.publishHighWatermarkLocked()
 	toNotify.appended = bytes
 	p.requestFlushLocked(int64(bytes), int64(log.End()-before), nil /* pending */)

@@ -88,6 +88,7 @@ type Partition struct {
 	// These fields are stored with the mutex held and read without it.
 	state      atomic.Int32
 	logDir     atomic.Pointer[Directory]     // a move stores it before log
+	dirFlusher atomic.Pointer[Flusher]       // likewise
 	log        atomic.Pointer[commitlog.Log] // stored before the state becomes online
 	remote     atomic.Pointer[metadata.RemoteLog]
 	leadership atomic.Pointer[Leadership]
@@ -107,8 +108,8 @@ type Partition struct {
 	watchers   watchers
 	holds      queueHolds
 	unverified atomic.Bool // the log is from lost metadata, and has not been compared with a leader's
-	// awaitsCommit is set while the partition is in the queue of a JournalWriter.
-	awaitsCommit   atomic.Bool
+	// committer is the writer in whose queue the partition waits, or nil.
+	committer      atomic.Pointer[JournalWriter]
 	recentlySynced atomic.Int64 // the bytes of the last two syncs
 	hasCopied      atomic.Bool  // since its last sync, the follower has received records that were already committed
 	// faults holds damage that leaves the partition online.
@@ -117,10 +118,7 @@ type Partition struct {
 		reported    atomic.Pointer[error] // found by a background task
 	}
 
-	// A partition keeps its flusher when it moves to another directory.
-	flusher    *Flusher
-	flusherDir *Directory // the directory passed to New, which the flusher belongs to
-	flushState flushState // guarded by flusher.mu
+	flushState flushState // guarded by the mutex of its flusher
 
 	mu struct {
 		sync.Mutex
@@ -186,12 +184,11 @@ func New(
 	p := &Partition{
 		Name:         name,
 		ID:           id,
-		flusherDir:   logDir,
-		flusher:      flusher,
 		stats:        stats,
 		Checkpointed: NotCheckpointed,
 	}
 	p.logDir.Store(logDir)
+	p.dirFlusher.Store(flusher)
 	p.settings.Store(s)
 	p.leadership.Store(&Leadership{Self: ident.NoBroker, Leader: ident.NoBroker})
 	return p
@@ -202,6 +199,9 @@ func (p *Partition) Settings() *Settings { return p.settings.Load() }
 
 // LogDir returns the log directory that holds the partition.
 func (p *Partition) LogDir() *Directory { return p.logDir.Load() }
+
+// flusher returns that of the log directory. It changes only while the mutex is held.
+func (p *Partition) flusher() *Flusher { return p.dirFlusher.Load() }
 
 // Stats returns the counters of the partition's topic.
 func (p *Partition) Stats() *TopicStats { return p.stats }
@@ -323,7 +323,7 @@ func (p *Partition) MarkGone() *commitlog.Log {
 func (p *Partition) cancelFlushLocked() {
 	p.setUnsyncedLocked(0)
 	p.mu.unsynced.flushScheduled = false
-	p.flusher.unschedule(p)
+	p.flusher().unschedule(p)
 }
 
 // closedChan is returned to callers that need not wait.

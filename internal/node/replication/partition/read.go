@@ -216,12 +216,12 @@ func (p *Partition) handleReadError(err error) ReadResult {
 		p.ReportCorruption(err)
 		return ErrorResult(errcode.KafkaStorageError)
 	case commitlog.IsTransient(err):
-		p.flusher.logger.Warn("read failed to open segment file", "partition", p.Name.String(), "error", err)
+		p.flusher().logger.Warn("read failed to open segment file", "partition", p.Name.String(), "error", err)
 		return ErrorResult(errcode.KafkaStorageError)
 	}
 	if p.Online() {
 		p.Fail(err)
-		p.flusher.logger.Error("read failed; partition is offline", "partition", p.Name.String(), "error", err)
+		p.flusher().logger.Error("read failed; partition is offline", "partition", p.Name.String(), "error", err)
 	}
 	return ErrorResult(p.unavailableCode())
 }
@@ -230,7 +230,7 @@ func (p *Partition) handleReadError(err error) ReadResult {
 func (p *Partition) ReportCorruption(err error) {
 	before := p.faults.foundByRead.Swap(&err)
 	if before == nil || (*before).Error() != err.Error() { // log once, although clients retry
-		p.flusher.logger.Error("read found corrupt data", "partition", p.Name.String(), "error", err)
+		p.flusher().logger.Error("read found corrupt data", "partition", p.Name.String(), "error", err)
 		p.notifyFault() // schedules a repair from another replica
 	}
 }

@@ -91,7 +91,7 @@ func (p *Partition) suspendLeaderLocked(l Leadership) notifications {
 		r.segment = remote.At(n - 1)
 	}
 	if p.mu.logRestart == nil && !log.NeedsCreate() {
-		p.flusher.logger.Warn("the leader's local log does not continue the log in tiered storage; discarding it",
+		p.flusher().logger.Warn("the leader's local log does not continue the log in tiered storage; discarding it",
 			"partition", p.Name.String(), "log_end", int64(log.End()), "remote_log_end", int64(r.at))
 	}
 	p.mu.discardedTail = true

@@ -58,4 +58,4 @@ func (p *Partition) LimitProducers() {
 
 // clusterClock returns the time on which the nodes agree. It is confirmed once a second node's clock
 // has matched it, and ConfirmedAt says since when.
-func (p *Partition) clusterClock() env.ClusterClock { return p.flusher.env.ClusterClock() }
+func (p *Partition) clusterClock() env.ClusterClock { return p.flusher().env.ClusterClock() }

@@ -132,7 +132,7 @@ func (p *Partition) becomeLeaderLocked(l Leadership) (notifications, error) {
 func (p *Partition) configureLeaderLocked(l *Leadership) notifications {
 	s := p.settings.Load()
 	log := p.log.Load()
-	now := p.flusher.env.Clock.Now()
+	now := p.flusher().env.Clock.Now()
 	cfg := replica.Config{
 		Self:            l.Self,
 		Epoch:           l.Epoch,

@@ -58,6 +58,9 @@ func (s Space) Spare() int64 {
 	return s.Free - max(s.Total/5, saturate.Add(low, low/4))
 }
 
+// LevelOf returns the level of a volume with the given bytes.
+func LevelOf(total, free, reserve int64) SpaceLevel { return Space{}.next(total, free, reserve).Level }
+
 // next returns the state after a new measurement. A level is entered below its threshold and left
 // only 25% above it. This hysteresis prevents flapping when retention and producers are in balance.
 func (s Space) next(total, free, reserve int64) Space {

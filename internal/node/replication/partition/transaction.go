@@ -136,7 +136,7 @@ func (p *Partition) startVerificationLocked(
 	v := &list[i]
 	v.lowestSequence = min(v.lowestSequence, first)
 	v.transactionV2 = transactionV2
-	v.updatedAt = p.flusher.env.Clock.Now()
+	v.updatedAt = p.flusher().env.Clock.Now()
 	if p.mu.verifications == nil {
 		p.mu.verifications = make(map[ident.ProducerID][]verification)
 	}

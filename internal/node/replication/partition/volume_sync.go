@@ -23,12 +23,12 @@ func (f *Flusher) flushTogether(ps []*Partition, ownBytes int64) {
 	online := make([]*Partition, 0, len(ps))
 	logs := make([]*commitlog.Log, 0, len(ps))
 	for _, p := range ps {
-		// A move to another directory publishes the new directory before the new log. Reading them
+		// A move to another directory publishes the new flusher before the new log. Reading them
 		// in the opposite order ensures that a log on another volume never joins the others.
 		log := p.Log()
 		switch {
 		case log == nil:
-		case p.LogDir() != p.flusherDir: // it has moved
+		case p.flusher() != f: // it has moved
 			f.flush(p)
 		default:
 			online = append(online, p)

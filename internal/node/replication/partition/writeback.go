@@ -120,7 +120,7 @@ func (f *Flusher) runWriteback(stop <-chan struct{}, q *writebackQueue, stepByte
 				log.WriteBack(f.volume, stepBytes)
 			}
 			q.remove(p)
-			f.requestWriteback(p) // it may need another step
+			p.flusher().requestWriteback(p) // it may need another step
 		}
 		q.resumeWaiters()
 	}
@@ -146,7 +146,7 @@ func (p *Partition) needsCopyStep() bool {
 // OutrunsDisk reports whether a follower must wait for the writeback of its directory before it fetches
 // again. One that has all committed records never waits, because producers may be waiting for it.
 func (p *Partition) OutrunsDisk() bool {
-	return p.Lag() > 0 && p.flusher.copies.isFull()
+	return p.Lag() > 0 && p.flusher().copies.isFull()
 }
 
 // unwrittenBytes returns the bytes that a sync of the log would have to write, or 0 if it is not open.

@@ -342,6 +342,7 @@ func TestConfigChangesReachPartitions(t *testing.T) {
 // A transaction is only as durable as its outcome and its offsets, wherever its topics are.
 func TestInternalTopicsFlushWhileAnyUserTopicDoes(t *testing.T) {
 	run(t, func(t *testing.T, h *harness) {
+		h.apply(brokerConfig("", "log.flush.interval.messages", "9223372036854775807"))
 		h.apply(newTopic("__consumer_offsets", offsetsID, brokers(1))...)
 		h.apply(newTopic("orders", ordersID, brokers(2))...)
 		h.apply(newTopic("payments", paymentsID, brokers(3))...)
