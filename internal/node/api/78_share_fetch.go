@@ -238,7 +238,8 @@ func (f *shareFetchOp) write(r *server.Reply) {
 			continue
 		}
 		for _, records := range result.Records {
-			r.SpliceAt(splices[0].At, refundOnFailure(regionOf(records, result.Replica), f.operation))
+			region := f.handlers.checkedRegionOf(records, result.Replica)
+			r.SpliceAt(splices[0].At, refundOnFailure(region, f.operation))
 		}
 		splices = splices[1:]
 	}

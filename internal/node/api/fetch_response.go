@@ -43,20 +43,25 @@ func (f *fetchOp) write(r *server.Reply) {
 	splice := 0
 	for i := range f.results {
 		if result := &f.results[i]; result.Bytes() > 0 {
-			result.spliceInto(r, w.Splices[splice].At)
+			f.splice(result, r, w.Splices[splice].At)
 			splice++
 		}
 	}
 	f.session.Release()
 }
 
-// spliceInto hands the records, of which there must be some, to the reply.
-func (r *partitionResult) spliceInto(reply *server.Reply, at int) {
+// splice hands the records of a result, of which there must be some, to the reply.
+func (f *fetchOp) splice(r *partitionResult, reply *server.Reply, at int) {
+	if f.fromFollower() { // it verifies them itself
+		reply.SpliceAt(at, regionOf(logreader.Records{Region: r.Region}, r.source))
+		return
+	}
 	if len(r.Parts) == 0 {
-		reply.SpliceAt(at, regionOf(logreader.Records{Region: r.Region, Batches: r.Batches}, r.source))
+		whole := logreader.Records{Region: r.Region, Batches: r.Batches}
+		reply.SpliceAt(at, f.handlers.checkedRegionOf(whole, r.source))
 	}
 	for _, part := range r.Parts {
-		reply.SpliceAt(at, regionOf(part, r.source))
+		reply.SpliceAt(at, f.handlers.checkedRegionOf(part, r.source))
 	}
 }
 
@@ -162,6 +167,15 @@ func (f *fetchOp) recordStats(r *partitionResult) {
 	if r.Code != errcode.None {
 		stats.FailedFetch.Add(1)
 	}
+}
+
+// checkedRegionOf is regionOf for a consumer, which gets no batch that the disk has changed.
+func (h *Handlers) checkedRegionOf(r logreader.Records, source *partition.Partition) server.Region {
+	region := regionOf(r, source)
+	if region.Source == nil { // the others were checked when they were read
+		region.Check = r.Region.NewCheck(h.Env.ClusterClock().Now())
+	}
+	return region
 }
 
 // regionOf returns r in the form in which the server sends and then releases it. r must not be

@@ -49,7 +49,7 @@ func (c *conn) isColdRead(region Region) bool {
 }
 
 // sendCold passes as much of region as it can to write while bypassing the page cache, and returns
-// the remainder. It returns only the errors of the connection; a file error recurs when the caller
+// the remainder. It returns no error of reading the file, because that recurs when the caller
 // sends the remainder.
 func (c *conn) sendCold(region Region, write func([]byte) error) (left Region, err error) {
 	buffer := c.srv.coldBuffers.get()
@@ -70,6 +70,9 @@ func (c *conn) sendCold(region Region, write func([]byte) error) (left Region, e
 			return region, nil
 		}
 		for piece := range slices.Chunk(b, coldWriteChunkBytes) {
+			if err := region.verify(piece); err != nil { // the write then finds it in the processor's cache
+				return region, err
+			}
 			if err := write(piece); err != nil {
 				return region, err
 			}

@@ -44,6 +44,13 @@ func (q *diskQueues) turnsOf(device uint64) *fair.Turns {
 // sendFromFile sends a region of a file. It passes the bytes that bypass the page cache to write, and
 // then the remaining parts of the region to sendCached.
 func (c *conn) sendFromFile(region Region, write func([]byte) error, sendCached func(Region) error) (err error) {
+	if region.Check != nil && region.Check.IsRecent() {
+		if env.Resident(region.File, region.Pos, region.Len) {
+			region.Check = nil
+			return sendCached(region)
+		}
+		region.Check.NoteEvicted()
+	}
 	if c.isColdRead(region) { // old data, which should not displace the page cache
 		region, err = c.sendCold(region, write)
 		if err != nil {

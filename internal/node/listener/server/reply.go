@@ -23,9 +23,20 @@ type Region struct {
 	// always used.
 	Reads   *env.ReadTracker
 	Release func()
+	Check   Check // nil if the recipient verifies the bytes of File
 	// Owner, if not nil, is told when the bytes cannot be read. The response is already under way by
 	// then, so the client only sees its connection close.
 	Owner interface{ ReportCorruption(error) }
+}
+
+// Check verifies the bytes of a region before they are sent.
+type Check interface {
+	// IsRecent reports whether the bytes were just written, and so need no check while they are in the page cache.
+	IsRecent() bool
+	// NoteEvicted records that recent bytes have left the page cache.
+	NoteEvicted()
+	// Verify takes the next bytes, which must not be sent if it fails.
+	Verify([]byte) error
 }
 
 // Source supplies the bytes of a region that is not in a file, such as records from tiered storage.
@@ -90,6 +101,9 @@ type splice struct {
 
 // SpliceAt inserts a region before Buf[at]. Calls must be in ascending order of at.
 func (r *Reply) SpliceAt(at int, region Region) {
+	if region.Check != nil && region.Check.IsRecent() && region.Len < sendfileMin {
+		region.Check = nil // asking whether it is cached would cost more than the check
+	}
 	r.splices = append(r.splices, splice{at, region})
 	r.regionBytes += region.Len
 }
@@ -255,5 +269,5 @@ func (r Region) appendTo(dst []byte, closed <-chan struct{}) ([]byte, error) {
 	}
 	b := make([]byte, r.Len)
 	err := r.read(b, 0 /* at */)
-	return append(dst, b...), err
+	return append(dst, b...), r.reportIfUnreadable(err)
 }

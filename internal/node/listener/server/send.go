@@ -19,16 +19,41 @@ const (
 // errUnreadable marks a failure to send a region that is due to its file, not to the connection.
 var errUnreadable = errors.New("unreadable file")
 
-// read fills b with the bytes of the region that start at its byte at.
+// read fills b with the bytes of the region that start at its byte at, and verifies them. Each byte must be read
+// once, in order.
 func (r Region) read(b []byte, at int) error {
 	n, err := r.File.ReadAt(b, r.Pos+int64(at))
 	if n == len(b) {
-		return nil
+		return r.verify(b)
 	}
 	if err == nil || err == io.EOF {
 		err = io.ErrUnexpectedEOF
 	}
 	return fmt.Errorf("%w: read %s at %d: %w", errUnreadable, r.File.Name(), r.Pos+int64(at), err)
+}
+
+// verify checks the next bytes of the region, if it has a Check.
+func (r Region) verify(b []byte) error {
+	if r.Check == nil {
+		return nil
+	}
+	if err := r.Check.Verify(b); err != nil {
+		return fmt.Errorf("%w: %w", errUnreadable, err)
+	}
+	return nil
+}
+
+// readAndVerify checks a region that is then sent with sendfile. That copies its bytes once instead of twice.
+func (r Region) readAndVerify() error {
+	const pieceBytes = 128 << 10 // stays in the processor's cache
+	b := buffers.get(min(r.Len, pieceBytes))
+	defer buffers.put(b)
+	for at := 0; at < r.Len; at += len(b) {
+		if err := r.read(b[:min(len(b), r.Len-at)], at); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // reportIfUnreadable tells the region's owner if err is due to the file. It returns err.
@@ -103,6 +128,12 @@ func (c *conn) sendRegion(batch *writeBatch, region Region) error {
 		return err
 	}
 	return c.sendFromFile(region, c.write, func(part Region) error {
+		if part.Check != nil {
+			if err := part.readAndVerify(); err != nil {
+				return err
+			}
+			part.Check = nil
+		}
 		if err := c.sendfile(part); !errors.Is(err, errors.ErrUnsupported) {
 			return err
 		}
