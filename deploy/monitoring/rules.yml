@@ -216,6 +216,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has set aside records that the cluster no longer has"
           runbook: docs/operate/runbook.md#moldaurecordssetaside
+      - alert: MoldauJournalDamaged
+        expr: moldau_damaged_journals{job=~"moldau.*"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has started with a damaged journal, and may have lost records"
+          runbook: docs/operate/runbook.md#moldaujournaldamaged
       - alert: MoldauCompactionFailing
         expr: kafka_log_logcleanermanager_uncleanable_partitions_count{job=~"moldau.*"} > 0
         for: 15m

@@ -23,6 +23,9 @@ func (b *broker) openJournal() {
 	} else {
 		err = errors.Join(err, contents.Damage)
 	}
+	if contents.IsUnmarked {
+		contents.Logs = nil
+	}
 	for _, e := range contents.Logs {
 		for _, stored := range d.logs {
 			if stored.id == e.ID && err == nil {

@@ -57,9 +57,13 @@ func openLogPathToRepair(c *command.CLI, path string) (*logtool.Target, error) {
 	if err != nil || target.LogDir == "" {
 		return target, err
 	}
+	wasOpen := logdir.IsJournalOpen(e.FS, target.LogDir)
 	replay, err := logdir.ReplayJournal(e, target.LogDir)
 	if err != nil {
 		return nil, errors.Join(err, target.Close())
+	}
+	if wasOpen {
+		fmt.Fprintln(c.Stderr, "closed the journal, so the previous release can open the directory")
 	}
 	if replay.Restored > 0 {
 		fmt.Fprintf(c.Stderr, "restored the latest records of %s from the journal\n",

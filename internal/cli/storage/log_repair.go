@@ -9,6 +9,8 @@ import (
 
 	"github.com/moldau/moldau/internal/cli/command"
 	"github.com/moldau/moldau/internal/kit/humanize"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/store/logdir"
 	"github.com/moldau/moldau/internal/tools/logtool"
 )
 
@@ -26,8 +28,8 @@ func newLogRepair(c *command.CLI) *cobra.Command {
 		Long: `Repair the problems found by 'moldau log verify'. Without --apply, the command
 prints the repair plan and changes nothing.
 
-Derived files, such as indexes, are rebuilt from the batches. If records are
-corrupt, choose how to handle them:
+The journal is replayed and closed, and derived files, such as indexes, are rebuilt
+from the batches. If records are corrupt, choose how to handle them:
 
   --truncate      truncate the log before the corruption; all later records are
                   lost and their offsets are reused
@@ -59,6 +61,9 @@ Removed data is kept next to the log in files with the suffix .aside.`,
 				return err
 			}
 			defer func() { err = errors.Join(err, target.Close()) }()
+			if !apply && target.LogDir != "" && logdir.IsJournalOpen(env.ReadOnlyOS{}, target.LogDir) {
+				fmt.Fprintln(c.Stderr, "the broker was not stopped cleanly; --apply also closes its journal")
+			}
 			report, err := verify(cmd.Context(), c, target)
 			if err != nil {
 				return err

@@ -125,7 +125,8 @@ func advanceShutdown(batch *changeBatch, b *metadata.Broker) bool {
 	hasOthers := false
 	allHaveSeen := true
 	for other := range batch.im.Brokers() {
-		if other.Active() && !s.Verdict().IsSick(other.ID) { // an unhealthy broker is not waited for
+		works := !s.Verdict().IsSick(other.ID) || s.Verdict().IsOnlySlow(other.ID)
+		if other.Active() && works { // any other is not waited for
 			hasOthers = true
 			allHaveSeen = allHaveSeen && s.brokers[other.ID].metadataOffset >= session.shutdownOffset
 		}

@@ -72,20 +72,24 @@ func (s *Sessions) IsReviewDue() bool { return s.reviewDue }
 // avoidSuspects moves the leadership from a suspected leader to a healthy member of the ISR, and
 // removes the members that cannot follow. It never leaves the partition without a leader or below
 // its min ISR, so a false suspicion costs little. The leader must already be in the ISR. A sick
-// broker can neither lead nor follow, unlike one that only some followers cannot reach.
+// broker should neither lead nor follow, unlike one that only some followers cannot reach.
 func (c *partitionChange) avoidSuspects() {
 	v := c.batch.sessions.Verdict()
 	if len(v.Suspects) == 0 || len(c.isr) < 2 {
 		return
 	}
 	if !c.canKeepLeader(v) {
-		c.leader = c.successor(v)
+		for _, id := range c.replicas {
+			if slices.Contains(c.isr, id) && c.isFitToLead(id) {
+				c.leader = id
+				break
+			}
+		}
 	}
-	if v.IsSick(c.leader) && !v.IsOnlySlow(c.leader) {
+	if v.IsSick(c.leader) {
 		return // it is the cause of its followers' trouble, or shares it
 	}
-	slow := filter(c.isr, v.IsOnlySlow)
-	for _, id := range union(without(c.isr, slow), slow) { // if one must stay, it is one that works
+	for _, id := range c.isr {
 		if id != c.leader && !v.CanFollow(id, c.leader) && len(c.isr) > c.membersToDoWithout(id) {
 			c.isr = without(c.isr, []ident.BrokerID{id})
 		}
@@ -98,19 +102,6 @@ func (c *partitionChange) membersToDoWithout(id ident.BrokerID) int {
 		return max(c.leaderMinISR(), health.SlowMemberISRMin)
 	}
 	return c.leaderMinISR()
-}
-
-// successor returns the best member of the ISR to take over from the leader, or else the leader.
-func (c *partitionChange) successor(v health.Verdict) ident.BrokerID {
-	members := intersect(c.replicas, c.isr)
-	if fit := filter(members, c.isFitToLead); len(fit) > 0 {
-		return fit[0]
-	}
-	isLeaderBroken := v.IsSick(c.leader) && !v.IsOnlySlow(c.leader)
-	if slow := filter(members, v.IsOnlySlow); len(slow) > 0 && isLeaderBroken {
-		return slow[0]
-	}
-	return c.leader
 }
 
 // canKeepLeader reports whether the leader is healthy and enough followers reach it. If a link is

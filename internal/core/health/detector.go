@@ -150,6 +150,10 @@ func (d *Detector) Review(brokers []Broker, now time.Duration) (wait time.Durati
 		}
 		wait = min(wait, max(silenceMax-r.Contact.overdue(), reviewIntervalMin))
 	}
+	// A slow broker may be the only one that can replace a member of an ISR that does not work at all.
+	if slices.ContainsFunc(d.verdict.Suspects, func(s Suspect) bool { return s.Cause != SlowSyncs && !s.Recovering }) {
+		d.verdict.Suspects = slices.DeleteFunc(d.verdict.Suspects, func(s Suspect) bool { return s.Cause == SlowSyncs })
+	}
 	return wait
 }
 

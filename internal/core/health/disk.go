@@ -47,6 +47,8 @@ type DiskStatus struct {
 	IsSaturated bool
 	// IsSlow is set if they are slow, and no load explains that.
 	IsSlow bool
+	// Sync is the duration of its quickest recent sync, or 0 if that is unknown.
+	Sync time.Duration
 }
 
 // disk tells a saturated disk from a hung one. Both make file operations wait for seconds. But moving
@@ -73,6 +75,7 @@ func (d *disk) observe(s DiskSample, start, now time.Time) (_ DiskStatus, unexpl
 		IsWorking:   isWorking,
 		IsSaturated: isWorking && s.Latency >= slowAfter,
 		IsSlow:      unexplained >= slowAfter,
+		Sync:        d.sync,
 	}, unexplained
 }
 

@@ -118,8 +118,8 @@ func (s Suspect) String() string {
 	case HungDisk:
 		return fmt.Sprintf("a disk of broker %d hangs or is far slower than those of the other brokers", s.Broker)
 	case SlowSyncs:
-		return fmt.Sprintf("broker %d syncs far more slowly than the other brokers, so writes wait for it only if "+
-			"they lack other replicas; check its disk. It gets its work back once its syncs stay quick", s.Broker)
+		return fmt.Sprintf("broker %d syncs far more slowly than the other brokers, so it is removed from each ISR "+
+			"that can spare it; check its disk. It gets its work back once its syncs stay quick", s.Broker)
 	}
 	return fmt.Sprintf("broker %d cannot be reached by its followers %v; check its inter-broker listener, its "+
 		"advertised.listeners and the network", s.Broker, s.From)
@@ -143,7 +143,7 @@ func (v Verdict) Suspect(id ident.BrokerID) *Suspect {
 	return nil
 }
 
-// IsSick reports whether a broker can neither lead nor follow.
+// IsSick reports whether a broker should neither lead nor follow.
 func (v Verdict) IsSick(id ident.BrokerID) bool {
 	s := v.Suspect(id)
 	return s != nil && s.Cause != Unreachable

@@ -7,7 +7,7 @@ import "time"
 const (
 	// A disk is slow if its syncs take slowSyncMin and slowSyncFactor times as long as those of the others. That is
 	// more than a healthy hard disk needs, and than a probe takes compared with a commit of the journal. It is quick
-	// again below half of either limit.
+	// again below three quarters of either limit.
 	slowSyncMin    = 25 * time.Millisecond
 	slowSyncFactor = 8
 	// slowSyncsAfter is how long a disk must be slow to be suspected.
@@ -73,12 +73,12 @@ func (p *syncPace) suspect(now time.Duration) {
 	p.quickFor = min(max(2*p.quickFor, quickSyncsMin), quickSyncsMax)
 }
 
-// hasSlowSyncs reports whether at least half of the other brokers sync far more quickly. That is unknown while those
+// hasSlowSyncs reports whether most of the other brokers sync far more quickly. That is unknown while those
 // that could decide it have no recent syncs.
 func (r *record) hasSlowSyncs(witnesses []*record) (isSlow, isKnown bool) {
 	own := r.report.Sync
 	if r.pace.isSlow {
-		own *= 2
+		own += own / 3
 	}
 	if own == 0 || r.Contact.IsSilent() {
 		return false, false
@@ -91,6 +91,6 @@ func (r *record) hasSlowSyncs(witnesses []*record) (isSlow, isKnown bool) {
 	quicker := count(witnesses, func(w *record) bool {
 		return w.report.Sync > 0 && w.report.Sync <= own/slowSyncFactor
 	})
-	isSlow = 2*quicker >= others
-	return isSlow, isSlow || 2*(quicker+unknown) < others
+	isSlow = 2*quicker > others
+	return isSlow, isSlow || 2*(quicker+unknown) <= others
 }

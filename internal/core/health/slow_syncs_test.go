@@ -91,7 +91,7 @@ func TestOnlyADiskThatStaysSlowerThanTheOthersIsSuspected(t *testing.T) {
 		"beside idle disks":       {own: always(slowDisk), others: always(quickDisk.idle()), want: []int{31}},
 		"idle once suspected":     {own: byWork(slowDisk.idle(), slowDisk), others: always(quickDisk), want: []int{31}},
 		"with a new controller":   {own: always(slowDisk), others: always(quickDisk), failoverAt: 99, want: []int{31}},
-		"beside checkpoints":      {own: always(slowDisk), others: when(func(s int) bool { return s%20 == 0 }, slowDisk, quickDisk), want: []int{31}},
+		"beside checkpoints":      {own: always(slowDisk), others: when(func(s int) bool { return s%20 == 0 }, slowDisk, quickDisk), want: []int{39}},
 		"slow only with its work": {own: byWork(quickDisk, slowDisk), others: always(quickDisk), want: []int{31, 62, 92, 153, 183, 304, 334, 575, 605, 1086, 1116, 2077, 2107}},
 		"bursts":                  {own: when(func(s int) bool { return s%60 < 20 }, slowDisk, quickDisk), others: always(quickDisk)},
 		"all slow":                {own: always(slowDisk), others: always(slowDisk)},
@@ -102,6 +102,23 @@ func TestOnlyADiskThatStaysSlowerThanTheOthersIsSuspected(t *testing.T) {
 	} {
 		if got := verdictChanges(t, c.failoverAt, c.own, c.others); !slices.Equal(got, c.want) {
 			t.Errorf("%s: the verdict changes after %v s, want %v", name, got, c.want)
+		}
+	}
+}
+
+func TestSlowBrokerIsLeftAloneIfThatCannotHelp(t *testing.T) {
+	quick, slow := Report{Sync: quickDisk.sync, Probe: quickDisk.probe}, Report{Sync: slowDisk.sync}
+	hung := Report{Sync: quickDisk.sync, Disk: SlowDisk{Latency: time.Minute, For: time.Minute}}
+	for name, reports := range map[string][]Report{"most are slow": {quick, slow, slow}, "another hangs": {quick, hung, slow}} {
+		var d Detector
+		for now := range time.Duration(100) {
+			for i, r := range reports {
+				d.Reported(ident.BrokerID(i+1), 0, Encode(r), now*time.Second)
+			}
+			d.Review([]Broker{{ID: 1}, {ID: 2}, {ID: 3}}, now*time.Second)
+		}
+		if d.Verdict().IsSick(3) {
+			t.Errorf("%s: the verdict is %+v", name, d.Verdict())
 		}
 	}
 }

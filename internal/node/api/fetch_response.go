@@ -52,7 +52,7 @@ func (f *fetchOp) write(r *server.Reply) {
 
 // splice hands the records of a result, of which there must be some, to the reply.
 func (f *fetchOp) splice(r *partitionResult, reply *server.Reply, at int) {
-	if f.fromFollower() { // it verifies them itself
+	if f.fromFollower() && r.Region.IsRecent(f.handlers.Env.ClusterClock().Now()) { // it checks the CRCs itself
 		reply.SpliceAt(at, regionOf(logreader.Records{Region: r.Region}, r.source))
 		return
 	}
@@ -169,7 +169,7 @@ func (f *fetchOp) recordStats(r *partitionResult) {
 	}
 }
 
-// checkedRegionOf is regionOf for a consumer, which gets no batch that the disk has changed.
+// checkedRegionOf is regionOf for a recipient that must get no batch that the disk has changed.
 func (h *Handlers) checkedRegionOf(r logreader.Records, source *partition.Partition) server.Region {
 	region := regionOf(r, source)
 	if region.Source == nil { // the others were checked when they were read

@@ -39,7 +39,7 @@ type checkedBatch struct {
 func (r Region) NewCheck(now time.Time) *RegionCheck {
 	return &RegionCheck{
 		region:    r,
-		isRecent:  r.seg.recentWrites.include(r.Pos, now),
+		isRecent:  r.IsRecent(now),
 		validator: batchValidator{base: r.seg.base, next: max(r.previousEnd, r.seg.base), epoch: ident.NoEpoch},
 		pos:       r.Pos,
 		batch:     checkedBatch{pos: r.Pos},
@@ -47,7 +47,10 @@ func (r Region) NewCheck(now time.Time) *RegionCheck {
 }
 
 // IsRecent reports whether this process has just appended the region, so that it needs no check while it is in the
-// page cache.
+// page cache. The region must not be empty.
+func (r Region) IsRecent(now time.Time) bool { return r.seg.recentWrites.include(r.Pos, now) }
+
+// IsRecent is Region.IsRecent as of NewCheck.
 func (c *RegionCheck) IsRecent() bool { return c.isRecent }
 
 // NoteEvicted records that a recent region has left the page cache.
@@ -65,11 +68,24 @@ func (c *RegionCheck) Verify(b []byte) (err error) {
 		}
 		b = b[n:]
 		c.pos += int64(n)
-		if err == nil && c.pos == c.batch.end {
+		switch {
+		case err != nil || c.pos != c.batch.end:
+		case c.crc != record.Batch(c.header[:]).CRC():
+			err = c.fail(c.batch, fmt.Errorf("CRC mismatch in the batch at offset %d", c.batch.offset))
+		default:
 			err = c.endBatch()
 		}
 	}
 	return err
+}
+
+// verifyHeaderOnly takes the header of the next batch, and skips its records.
+func (c *RegionCheck) verifyHeaderOnly(header record.Batch) error {
+	if _, err := c.verifyHeader(header); err != nil {
+		return err
+	}
+	c.pos = c.batch.end
+	return c.endBatch()
 }
 
 func (c *RegionCheck) end() int64 { return c.region.Pos + int64(c.region.Len) }
@@ -120,9 +136,6 @@ func (c *RegionCheck) checkOrder(h record.Batch) error {
 }
 
 func (c *RegionCheck) endBatch() error {
-	if c.crc != record.Batch(c.header[:]).CRC() {
-		return c.fail(c.batch, fmt.Errorf("CRC mismatch in the batch at offset %d", c.batch.offset))
-	}
 	c.previous, c.batch = c.batch, checkedBatch{pos: c.pos}
 	if c.pos < c.end() || !c.previous.hasJumped {
 		return nil

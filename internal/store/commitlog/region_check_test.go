@@ -85,6 +85,30 @@ func TestConsumerGetsNoChangedBit(t *testing.T) {
 	}
 }
 
+func TestScanSkipsNothingOnTheWordOfAChangedHeader(t *testing.T) {
+	const baseAt, controlAt, deltaAt, countAt = 5, 22, 26, 60
+	for at, bit := range map[int]byte{baseAt: 1, controlAt: 0x20, deltaAt: 2, countAt: 3} {
+		now := time.Unix(1e9, 0)
+		fsys := memfs.New()
+		l := open(t, Options{FS: fsys, Now: func() time.Time { return now }, Dir: dir, Config: DefaultConfig()})
+		b := batch(t, 3, 1000, 1)
+		for range 3 {
+			_, err := l.Append(b, 0)
+			requireNoError(t, err)
+		}
+		now = now.Add(time.Hour)
+		editFile(t, fsys, firstLog, func(file []byte) []byte { file[len(b)+at] ^= bit; return file })
+		r, err := l.Read(0, 1<<20, l.End(), true)
+		requireNoError(t, err)
+		passed := 0
+		err = l.ScanRegion(r, func(record.Batch) bool { return false }, func(record.Batch) bool { passed++; return true })
+		r.Release()
+		if !errors.Is(err, ErrCorrupt) || passed > 1 {
+			t.Errorf("byte %d: the scan passed %d batches, and returned %v", at, passed, err)
+		}
+	}
+}
+
 func TestOpenNoticesTheChangedOffsetOfTheLastBatch(t *testing.T) {
 	for _, isClean := range []bool{true, false} {
 		o := Options{FS: memfs.New(), Now: time.Now, Dir: dir, Config: DefaultConfig(), RequireComplete: true}

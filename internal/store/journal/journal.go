@@ -93,6 +93,18 @@ func (j *Journal) Usage() (used, size int64) {
 	return j.mu.head - j.mu.freed, j.mu.size
 }
 
+// IsFlushed reports whether the logs have flushed all that the journal holds.
+func (j *Journal) IsFlushed() bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for _, h := range j.mu.held {
+		if h.log.RecoveryPoint() < h.end {
+			return false
+		}
+	}
+	return true
+}
+
 // Append asks a commit to make a log's records durable.
 type Append struct {
 	ID       LogID

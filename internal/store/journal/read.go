@@ -27,6 +27,9 @@ type Contents struct {
 	// Damage says why records that were acknowledged may be missing from Logs, or is nil. A commit that a crash
 	// has torn is no damage. It is the last one, and so cannot be told from damage to that.
 	Damage error
+	// IsUnmarked means that the mark of an open journal was never set, or has been cleared. Logs must not be replayed
+	// then, because any release may have run since.
+	IsUnmarked bool
 }
 
 const stateBytesMax = 64 << 20
@@ -42,10 +45,10 @@ func Read(fsys env.FS, dir string, isMarked bool) (Contents, error) {
 	if errors.Is(err, fs.ErrNotExist) && !isMarked {
 		return Contents{}, nil
 	}
-	var s state
-	if err == nil {
-		s, err = decodeState(encoded)
+	if err != nil {
+		return damageOrError(err)
 	}
+	s, err := decodeState(encoded)
 	if err != nil {
 		return damageOrError(fmt.Errorf("read %s: %w", statePath, err))
 	}
@@ -55,14 +58,12 @@ func Read(fsys env.FS, dir string, isMarked bool) (Contents, error) {
 	}
 	defer ring.Close()
 	r := reader{ring: ring, state: s, last: make(map[LogID]Entry)}
-	switch isStamped := r.isStamped(); {
-	case isStamped && !isMarked: // a crash has interrupted its start or its end, so any release may have run since
-		return Contents{}, nil
-	case isMarked && !isStamped:
+	isStamped := r.isStamped()
+	if isMarked && !isStamped {
 		r.noteDamage(fmt.Errorf("%s is short, blank or from another run", ring.Name()))
 	}
 	r.readCommits(r.findCommits(func(h commitHeader) bool { return h.key == s.key && h.sequence >= s.start }))
-	c := Contents{Damage: r.damage}
+	c := Contents{Damage: r.damage, IsUnmarked: isStamped && !isMarked}
 	for _, id := range slices.SortedFunc(maps.Keys(r.last), compareLogIDs) {
 		c.Logs = append(c.Logs, r.last[id])
 	}

@@ -23,8 +23,8 @@ type Replay struct {
 	Restored int // the number of logs that lacked records
 	// Damage says why acknowledged records may still be missing, or is nil.
 	Damage error
-	// SetAside is the path of the damaged ring. It is empty if the machine has not restarted since the directory was
-	// used, because the logs then have all their records.
+	// SetAside is the path of the damaged ring. It is empty if the ring is missing and the machine has not restarted
+	// since the directory was used, because the logs then have all their records.
 	SetAside string
 }
 
@@ -56,19 +56,18 @@ func giveUpRing(e env.Env, path string) (setAside string, err error) {
 	if err := removeDurably(e.FS, path, SyncedTopicsName); err != nil {
 		return "", err
 	}
-	if LastShutdownKind(e.FS, path, e.BootID()) == commitlog.ShutdownKilled {
-		return "", removeDurably(e.FS, path, journal.RingName)
-	}
 	name := damagedRingPrefix + e.Clock.Now().UTC().Format("20060102T150405.000Z")
 	setAside = filepath.Join(path, name)
 	err = e.FS.Rename(filepath.Join(path, journal.RingName), setAside)
-	if errors.Is(err, fs.ErrNotExist) { // an empty file then stands for the loss
-		return setAside, env.WriteFile(e.FS, path, name, nil)
-	}
-	if err != nil {
+	switch {
+	case err == nil:
+		return setAside, e.FS.SyncDir(path)
+	case !errors.Is(err, fs.ErrNotExist):
 		return "", err
+	case LastShutdownKind(e.FS, path, e.BootID()) == commitlog.ShutdownKilled:
+		return "", nil
 	}
-	return setAside, e.FS.SyncDir(path)
+	return setAside, env.WriteFile(e.FS, path, name, nil) // an empty file stands for the loss
 }
 
 // IsDamagedRing reports whether path names a ring that ReplayJournal has set aside.
@@ -91,15 +90,30 @@ func (d *Directory) DamagedRings() (paths []string, err error) {
 // missing file of the journal is damage, and earlier releases refuse the log directory path.
 func MarkJournalOpen(fsys env.FS, path string) error { return setJournaled(fsys, path, true) }
 
+// IsJournalOpen reports whether the log directory path is known to have the mark of MarkJournalOpen.
+func IsJournalOpen(fsys env.FS, path string) bool {
+	id, _, _ := readMarkedIdentity(fsys, path) // others report what is wrong with the file
+	return id.isJournaled
+}
+
 // DiscardJournal durably drops the entries of the journal in the log directory path. Their logs must have been
 // restored or flushed, and the journal must take no commits.
 func DiscardJournal(fsys env.FS, path string) error {
-	// A broker must be able to start on a full disk. The mark that remains can only cause a needless warning.
-	if err := setJournaled(fsys, path, false); err != nil && !env.NoSpace(err) {
+	err := setJournaled(fsys, path, false)
+	if env.NoSpace(err) { // a broker must be able to stop and start on a full disk
+		err = fsys.Rename(filepath.Join(path, journal.StateName), filepath.Join(path, discardedStateName))
+		if err == nil || errors.Is(err, fs.ErrNotExist) {
+			return fsys.SyncDir(path)
+		}
+	}
+	if err != nil {
 		return err
 	}
 	return journal.Discard(fsys, path)
 }
+
+// discardedStateName explains why a journal that is still marked as open has no state.
+const discardedStateName = journal.StateName + ".discarded"
 
 func setJournaled(fsys env.FS, path string, isJournaled bool) error {
 	id, formatted, err := readMarkedIdentity(fsys, path)
@@ -110,7 +124,13 @@ func setJournaled(fsys env.FS, path string, isJournaled bool) error {
 		return cmp.Or(err, fmt.Errorf("%s has no %s", path, metaName))
 	}
 	id.isJournaled = isJournaled
-	return env.WriteFile(fsys, path, metaName, id.encode())
+	if err := env.WriteFile(fsys, path, metaName, id.encode()); err != nil {
+		return err
+	}
+	if exists(fsys, path, discardedStateName) {
+		return removeDurably(fsys, path, discardedStateName)
+	}
+	return nil
 }
 
 // ErrNotReplayed means that the segments of a log directory lack records of its intact journal.
@@ -137,12 +157,20 @@ func CheckReplayed(e env.Env, path string) error {
 // readJournal ignores a state file beside a clean shutdown marker, unless the journal is marked as open. A copy that
 // was updated without deleting files has both.
 func readJournal(fsys env.FS, path string) (journal.Contents, error) {
-	id, _, _ := readMarkedIdentity(fsys, path) // others report what is wrong with it
-	_, err := fsys.Stat(filepath.Join(path, cleanName))
-	if isClean := err == nil; isClean && !id.isJournaled {
+	id, _, err := readMarkedIdentity(fsys, path)
+	hasState := exists(fsys, path, journal.StateName)
+	switch {
+	case hasState && err != nil:
+		return journal.Contents{}, err
+	case !hasState && exists(fsys, path, discardedStateName), !id.isJournaled && exists(fsys, path, cleanName):
 		return journal.Contents{}, nil
 	}
 	return journal.Read(fsys, path, id.isJournaled)
+}
+
+func exists(fsys env.FS, dir, name string) bool {
+	_, err := fsys.Stat(filepath.Join(dir, name))
+	return !errors.Is(err, fs.ErrNotExist)
 }
 
 // applyJournal calls apply for each entry of the journal whose log still exists.
@@ -156,6 +184,9 @@ func applyJournal(
 	dirs, err := findLogs(e.FS, path)
 	if err != nil {
 		return Replay{}, err
+	}
+	if contents.IsUnmarked {
+		apply = checkPresent
 	}
 	wereMissing := make([]bool, len(contents.Logs))
 	mismatches := make([]error, len(contents.Logs))
@@ -173,6 +204,16 @@ func applyJournal(
 	})
 	restored := slices.DeleteFunc(wereMissing, func(wasMissing bool) bool { return !wasMissing })
 	return Replay{Restored: len(restored), Damage: cmp.Or(contents.Damage, cmp.Or(mismatches...))}, err
+}
+
+// checkPresent takes the place of a replay if the journal's mark was cleared, which only follows a flush of all
+// entries. If a log lacks one, someone has edited the mark, and any release may have changed it since.
+func checkPresent(e commitlog.Extent, fsys env.FS, dir string) (wasMissing bool, _ error) {
+	isMissing, err := e.IsMissing(fsys, dir)
+	if isMissing && err == nil {
+		err = fmt.Errorf("%w in %s, and %s does not mark it as open", commitlog.ErrExtentMismatch, dir, metaName)
+	}
+	return false, err
 }
 
 // findLogs returns the partition directories by their logs. The manifest identifies one that has lost its

@@ -303,6 +303,7 @@ func TestDamagedJournalIsReportedAndSetAside(t *testing.T) {
 		"state":        {func(fsys *memfs.FS) { overwrite(t, fsys, state, 10, []byte("x")) }, 0},
 		"no ring":      {func(fsys *memfs.FS) { _ = fsys.Remove(ring) }, 0},
 		"no state":     {func(fsys *memfs.FS) { _ = fsys.Remove(state) }, 0},
+		"edited mark":  {func(fsys *memfs.FS) { _ = setJournaled(fsys, "/d", false) }, 0},
 		"blank ring":   {func(fsys *memfs.FS) { overwrite(t, fsys, ring, 0, make([]byte, 64<<10)) }, 0},
 		"blank end":    {func(fsys *memfs.FS) { overwrite(t, fsys, ring, 3*4096, make([]byte, 52<<10)) }, 3},
 		"short ring": {func(fsys *memfs.FS) {
@@ -349,7 +350,7 @@ func TestJournalIsReplayedOnlyWhileEarlierReleasesRefuseTheDirectory(t *testing.
 		contents, err := readJournal(crashed, "/d")
 		d.must(errors.Join(err, contents.Damage))
 		versions[props[formatKey]]++
-		if (props[formatKey] == formatVersion) != (len(contents.Logs) == 0) {
+		if (props[formatKey] == formatVersion) != (len(contents.Logs) == 0 || contents.IsUnmarked) {
 			t.Errorf("with version %s, %d logs have entries", props[formatKey], len(contents.Logs))
 		}
 	}
@@ -363,6 +364,33 @@ func TestJournalIsReplayedOnlyWhileEarlierReleasesRefuseTheDirectory(t *testing.
 	d.must(err)
 	if len(versions) != 2 {
 		t.Errorf("the versions were %v", versions)
+	}
+}
+
+func TestJournalIsDiscardedOnAFullDisk(t *testing.T) {
+	t.Parallel()
+	d := newJournaledWithCommits(t)
+	d.checkpoint()
+	d.journal.Close()
+	d.fs.SetHook(func(op memfs.Op) error {
+		if op.Kind == "create" {
+			return syscall.ENOSPC
+		}
+		return nil
+	})
+	d.must(DiscardJournal(d.fs, "/d"))
+	fsys := d.fs.Crash(memfs.None, 0)
+	if replay, err := d.recover(fsys); err != nil || replay.Damage != nil || exists(fsys, "/d", discardedStateName) {
+		t.Errorf("%+v, %v", replay, err)
+	}
+}
+
+func TestUnreadableMarkKeepsTheJournal(t *testing.T) {
+	t.Parallel()
+	fsys := newJournaledWithCommits(t).fs.Crash(memfs.None, 0)
+	overwrite(t, fsys, "/d/"+metaName, 0, make([]byte, 20))
+	if _, err := ReplayJournal(envOf(fsys), "/d"); err == nil || !exists(fsys, "/d", journal.StateName) {
+		t.Errorf("the replay returned %v", err)
 	}
 }
 

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -218,6 +219,12 @@ func (h *Health) Warnings() (all []string) {
 	s := h.Status()
 	if disk := s.Report.Disk; disk.IsStuck() {
 		all = append(all, disk.String())
+	}
+	for i, d := range s.Disks {
+		if s.Report.WasSlow && d.Sync > 0 && d.Sync == s.Report.Sync {
+			all = append(all, fmt.Sprintf("its slowest disk is that of %s, where a sync takes %v",
+				h.opt.Disks[i].Dir, d.Sync.Round(time.Millisecond)))
+		}
 	}
 	if s.CutOff {
 		all = append(all, "it has no contact with the active controller, so its metadata may be outdated")

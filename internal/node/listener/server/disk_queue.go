@@ -44,7 +44,8 @@ func (q *diskQueues) turnsOf(device uint64) *fair.Turns {
 // sendFromFile sends a region of a file. It passes the bytes that bypass the page cache to write, and
 // then the remaining parts of the region to sendCached.
 func (c *conn) sendFromFile(region Region, write func([]byte) error, sendCached func(Region) error) (err error) {
-	if region.Check != nil && region.Check.IsRecent() {
+	// A small region is cheaper to check than to look up in the page cache.
+	if region.Check != nil && region.Check.IsRecent() && region.Len >= sendfileMin {
 		if env.Resident(region.File, region.Pos, region.Len) {
 			region.Check = nil
 			return sendCached(region)

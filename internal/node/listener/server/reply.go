@@ -101,9 +101,6 @@ type splice struct {
 
 // SpliceAt inserts a region before Buf[at]. Calls must be in ascending order of at.
 func (r *Reply) SpliceAt(at int, region Region) {
-	if region.Check != nil && region.Check.IsRecent() && region.Len < sendfileMin {
-		region.Check = nil // asking whether it is cached would cost more than the check
-	}
 	r.splices = append(r.splices, splice{at, region})
 	r.regionBytes += region.Len
 }

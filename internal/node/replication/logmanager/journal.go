@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -18,7 +19,7 @@ import (
 // journalCheckInterval is the time until a directory tries again to open its journal, or looks for its files.
 const journalCheckInterval = 10 * time.Second
 
-const journalLoss = "acknowledged records of the last 30 seconds before the machine restarted may be missing; " +
+const journalLoss = "acknowledged records of the last 30 seconds before the broker stopped may be missing; " +
 	"partitions that have other replicas copy them from there"
 
 // replayJournal completes the segments of d with what only the previous run's journal has. No log is open yet,
@@ -90,6 +91,7 @@ func (lm *Manager) closeJournal(d *logDir) (ok bool) {
 	if d.journalWriter.Close() != nil || logdir.DiscardJournal(d.fs, d.path) != nil {
 		return false
 	}
+	_ = d.fs.Remove(filepath.Join(d.path, journal.RingName)) // a short one would be kept
 	lm.logger.Warn("a file of the journal was deleted or shortened; its records are synced, and it will be replaced",
 		"directory", d.path)
 	return true

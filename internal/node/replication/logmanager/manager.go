@@ -303,19 +303,21 @@ func (lm *Manager) closeLogs(epoch ident.BrokerEpoch) map[*partition.Directory]e
 	})
 	maps.Copy(failures, lm.checkpoint(recoveryPoints))
 	maps.Copy(failures, lm.checkpoint(logStarts))
-	lm.recordEpoch(-1) // only the clean shutdown markers vouch for this run now
+	if !lm.LostPower() || lm.CrashForgotten() { // otherwise the next start has only that, as after the power loss
+		lm.recordEpoch(-1) // only the clean shutdown markers vouch for this run now
+	}
 	for _, d := range lm.dirs {
 		// A clean marker would hide a machine crash from the next start, although the transactional
 		// producers that may have lost records in it are not fenced yet.
 		isRecovering := d.lostPower() && !lm.CrashForgotten()
-		if dirty[d.handle] || d.handle.Failure() != nil {
+		if d.handle.Failure() != nil || (dirty[d.handle] && !d.journalWriter.Journal.IsFlushed()) {
 			continue
 		}
 		if err := logdir.DiscardJournal(d.fs, d.path); err != nil { // all its logs are flushed
 			failures[d.handle] = fmt.Errorf("discard the journal: %w", err)
 			continue
 		}
-		if isRecovering {
+		if isRecovering || dirty[d.handle] {
 			continue
 		}
 		if err := d.WriteCleanMarker(epoch); err != nil {

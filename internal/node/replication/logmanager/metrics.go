@@ -10,6 +10,8 @@ import (
 // WriteMetrics writes the metrics that need no partition lock.
 func (lm *Manager) WriteMetrics(w *metric.Writer) {
 	writeSetAsideMetrics(w, lm.undecidedSetAsideLogs())
+	w.IntGauge("moldau_damaged_journals", "Damaged journals that were set aside and wait for an operator",
+		len(lm.JournalWarnings()))
 	writeOpenFiles(w, lm.FileStats())
 	if !lm.config.IsBroker() {
 		return

@@ -49,7 +49,8 @@ func (lm *Manager) Load(id logdir.Identity) error {
 	}
 	lm.previousRun.epoch = lm.findPreviousEpoch()
 	// The clean shutdown markers are gone now. If this process is killed before it registers, the
-	// next one learns the epoch from each directory's broker epoch file (KIP-966).
+	// next one learns the epoch from each directory's broker epoch file (KIP-966). After an unclean stop,
+	// the files have it already.
 	if lm.previousRun.clean || lm.previousRun.epoch < 0 {
 		lm.recordEpoch(lm.previousRun.epoch)
 	}

@@ -167,7 +167,7 @@ func (t *syncedTopics) flushUnlistedLocked(listed map[ident.TopicID]bool) map[id
 			unlisted = append(unlisted, p)
 		}
 	}
-	const workers = 64 // when an upgrade is finalized, these are all partitions
+	const workers = 64 // after a restore, these are all partitions
 	errs := make([]error, len(unlisted))
 	_ = t.env.Parallel("flush synced topics", len(unlisted), workers, func(i int) error {
 		errs[i] = unlisted[i].FlushIfDirty()

@@ -170,7 +170,7 @@ func (p *Partition) readFrom(log *commitlog.Log, l *Leadership, r ReadRequest) (
 	}
 	region, err := log.Read(r.Offset, r.MaxBytes, res.End, r.MinOneBatch)
 	if err == nil {
-		// Records are sent unread and some clients check no CRC, so stop before known corruption.
+		// The server can only break off a response, so stop before known corruption.
 		region, err = region.TrimAtCorruption()
 	}
 	switch {
