@@ -109,6 +109,10 @@ func TestWrongURLMakesNoDeadLetters(t *testing.T) {
 	s.mustRun(strings.Repeat("410\n", 20), "produce", "jobs")
 	s.refuses("queue work jobs --post "+h.URL, "stays in the queue")
 	s.awaitKept("jobs", 22)
+
+	s.do("queue create later")
+	s.mustRun(strings.Repeat("404\n", 6)+"200\n", "produce", "later")
+	s.expect("queue work later --max 1 --post "+h.URL, exitOK, "1 accepted")
 }
 
 func TestWorkOutlastsAnOutage(t *testing.T) {

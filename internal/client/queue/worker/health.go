@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"math"
 	"sync"
 	"time"
 )
@@ -12,8 +13,13 @@ import (
 const (
 	// outageRecords is how many records must fail without a success for the worker to slow down.
 	outageRecords = 3
-	// refusedRecordsMax is how many records may be refused before the first success.
-	refusedRecordsMax = 5
+	// A worker that has had no success gives up once this many records are refused: the first number if no other
+	// record is ready, and otherwise the second.
+	refusedRecordsMin, refusedRecordsMax = 5, 100
+	// chanceMax is how likely a good record may be to fail as often as one that is found at fault.
+	chanceMax = 1e-4
+	// failuresByChanceMax lets a bad record die after about half an hour, however often good ones fail.
+	failuresByChanceMax = 32
 
 	probeIntervalMin, probeIntervalMax = 100 * time.Millisecond, 10 * time.Second
 	postponementMin, postponementMax   = time.Second, time.Minute
@@ -31,6 +37,8 @@ type health struct {
 		streak      *streak   // nil after a success
 		nextProbe   time.Time
 		pausedUntil time.Time // as the endpoint has asked
+		// retries is a moving average of how often the records that have succeeded had failed before.
+		retries float64
 	}
 }
 
@@ -102,6 +110,11 @@ func (s *suspect) postponement() time.Duration {
 func (h *health) noteSuccess(id recordID, sent time.Time) (endsOutage bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	const weight = 1.0 / 8
+	h.mu.retries *= 1 - weight
+	if s := h.mu.suspects[id]; s != nil {
+		h.mu.retries += weight * float64(s.failures)
+	}
 	delete(h.mu.suspects, id)
 	if sent.After(h.mu.lastSuccess) {
 		h.mu.lastSuccess = sent
@@ -132,6 +145,7 @@ func (h *health) noteFailure(id recordID, o outcome, now time.Time) verdict {
 	}
 	s := h.suspectLocked(id)
 	isRepeated := s.failures > 0 && s.status == o.status && o.meaning != endpointIsBusy
+	isRepeated = isRepeated && (o.meaning != mayPass || h.isBeyondChanceLocked(s.failures+1))
 	haveOthersSucceeded := isRepeated && h.mu.lastSuccess.After(s.failedAt)
 	s.isAtFault = isRepeated && (s.isAtFault || (haveOthersSucceeded && s.streak.outageSince.IsZero()))
 	s.status = o.status
@@ -144,6 +158,12 @@ func (h *health) noteFailure(id recordID, o outcome, now time.Time) verdict {
 	v := h.extendStreakLocked(s, o, now)
 	v.counts = haveOthersSucceeded
 	return v
+}
+
+// isBeyondChanceLocked keeps an endpoint that fails a part of all requests from killing the unlucky records.
+func (h *health) isBeyondChanceLocked(failures int) bool {
+	share := h.mu.retries / (1 + h.mu.retries) // of the requests for good records that fail
+	return failures >= failuresByChanceMax || math.Pow(share, float64(failures)) < chanceMax
 }
 
 func (h *health) suspectLocked(id recordID) *suspect {
@@ -175,7 +195,7 @@ func (h *health) extendStreakLocked(failed *suspect, o outcome, now time.Time) v
 		// The endpoint is not overloaded, and a producer may have written many such records.
 		s.intervalMax = probeIntervalMin
 	}
-	v := verdict{postponement: max(failed.postponement(), o.retryAfter)}
+	v := verdict{postponement: o.retryAfter + failed.postponement()} // so another record is first after a pause
 	if s.outageSince.IsZero() && (s.records >= outageRecords || o.meaning == endpointIsBusy) {
 		s.outageSince = now
 		h.mu.nextProbe = now.Add(probeIntervalMin)
@@ -184,8 +204,19 @@ func (h *health) extendStreakLocked(failed *suspect, o outcome, now time.Time) v
 	if h.mu.lastSuccess.IsZero() && o.meaning == isRefused && s.refused >= outageRecords {
 		v.postponement = postponementMax // if they are at fault after all, a restarted worker gets past them
 		v.isURLWrong = s.refused >= refusedRecordsMax
+		s.intervalMax = probeIntervalMin
 	}
 	return v
+}
+
+// refusal returns the last failure if the endpoint has accepted no record and refused several, and else "".
+func (h *health) refusal() string {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if s := h.mu.streak; h.mu.lastSuccess.IsZero() && s != nil && s.refused >= refusedRecordsMin {
+		return s.lastText
+	}
+	return ""
 }
 
 // forget drops a record that has become a dead letter.

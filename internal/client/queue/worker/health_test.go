@@ -159,3 +159,24 @@ func TestBadRecordsHoldUpNoLaterOne(t *testing.T) {
 		}
 	}
 }
+
+func TestPartialOutageKillsNoRecord(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 38))
+	for _, percent := range []int{10, 50, 70} {
+		arrivals := make([]time.Duration, 150)
+		for i := range 50 {
+			arrivals = append(arrivals, time.Duration(i)*time.Minute)
+		}
+		m := newModel(arrivals...)
+		m.run(time.Hour, func(offset int) int {
+			if offset == 7 || r.IntN(100) < percent {
+				return 503
+			}
+			return 200
+		})
+		dead := m.count(func(r *modelRecord) bool { return r.isDead })
+		if dead != 1 || !m.records[7].isDead {
+			t.Errorf("if %d%% of the requests fail, %d records are dead, and the bad one is %+v", percent, dead, m.records[7])
+		}
+	}
+}

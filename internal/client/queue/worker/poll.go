@@ -42,6 +42,9 @@ func (r *runner) poll() (*delivery, error) {
 		}
 		wait := time.Duration(0)
 		if asked >= len(r.sessions) {
+			if text := r.health.refusal(); text != "" && r.runningCommands() == 0 {
+				return nil, wrongSettings(outcome{meaning: isRefused, text: text})
+			}
 			wait = r.fetchWait()
 		}
 		d, err := r.fetchFrom(s, wait)

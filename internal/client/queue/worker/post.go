@@ -127,6 +127,17 @@ func withoutURL(err error) error {
 // ErrWrongSettings is wrapped by the error with which a worker gives up on its endpoint.
 var ErrWrongSettings = errors.New("the URL or its credentials are wrong")
 
+func wrongSettings(o outcome) error {
+	remark := ""
+	switch {
+	case o.meaning == isRefused:
+		remark = "; or else the endpoint refuses just these records, which a later good one would show"
+	case o.status/100 == 3:
+		remark = "; redirects are not followed"
+	}
+	return fmt.Errorf("%w (%s), so each record stays in the queue%s", ErrWrongSettings, o.text, remark)
+}
+
 // judge returns what a failed request means for its record.
 func (r *runner) judge(d *delivery, o outcome) (kgo.AckStatus, error) {
 	v := verdict{isURLWrong: true}
@@ -134,8 +145,7 @@ func (r *runner) judge(d *delivery, o outcome) (kgo.AckStatus, error) {
 		v = r.health.noteFailure(d.id(), o, time.Now())
 	}
 	if v.isURLWrong {
-		return d.postpone(v.postponement), fmt.Errorf("%w (%s), so %s stays in the queue; redirects are not followed",
-			ErrWrongSettings, o.text, describe(d))
+		return d.postpone(v.postponement), wrongSettings(o)
 	}
 	if v.beginsOutage {
 		r.warnf("the endpoint is failing (%s); slowing down until it accepts a record", o.text)
