@@ -56,7 +56,7 @@ func TestPipeReadsExpressionsAndSecretsFromFiles(t *testing.T) {
 	mapping := "\ufeff# Cards\r\n" + `.value.card |= gsub("\\d"; "*")` + "\r\n| .value.text |= hmac($salt)[:8]\r\n"
 	mask := []string{"mask", "--topics", "in", "--to", "out", "--map", "@" + file(mapping)}
 	s.expectPipe(exitUsage, "there is no secret salt", mask...)
-	s.expectPipe(exitUsage, "its variable is not set", append(mask, "--secret-env", "salt=UNSET")...)
+	s.expectPipe(exitUsage, "the variable UNSET is not set", append(mask, "--secret-env", "salt=UNSET")...)
 	s.expectPipe(exitUsage, "--filter is empty", append(mask, "--filter", "@"+file("\n"))...)
 	s.expectPipe(exitOK, "written=1", append(mask, "--secret-file", "salt="+file("key\r\n"))...)
 	s.expectRecords("out", "%v", `{"card":"** **","text":"f7bc83f4"}`)

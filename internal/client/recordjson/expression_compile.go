@@ -1,6 +1,7 @@
 package recordjson
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -46,14 +47,14 @@ func compileExpression(text string) (*Expression, error) {
 	}
 	needs := new(need)
 	needs.follow(query).takeWhole()
-	if err := checkRoot(needs); err != nil {
+	if err := cmp.Or(checkRoot(needs), checkTimestampUnit(query)); err != nil {
 		return nil, err
 	}
 	shortcut := compileDirect(query) // before restrict replaces its operators
 	if err := restrict(query); err != nil {
 		return nil, err
 	}
-	code, err := compileWithFunctions(query)
+	code, err := compileWithFunctions(query, compare)
 	if err != nil {
 		return nil, err
 	}
@@ -64,16 +65,26 @@ func compileExpression(text string) (*Expression, error) {
 func parseExpression(text string) (*gojq.Query, error) {
 	query, err := gojq.Parse(text)
 	if e, ok := errors.AsType[*gojq.ParseError](err); ok {
-		return nil, fmt.Errorf("at %d: %w%s", e.Offset, err, syntaxHint(text, e.Token))
+		before := text[:min(max(e.Offset-len(e.Token), 0), len(text))]
+		at, hint := fmt.Sprint("at ", e.Offset), syntaxHint(text, e.Token)
+		if line := strings.Count(before, "\n") + 1; line > 1 {
+			at = fmt.Sprint("in line ", line)
+		}
+		if hint == "" && strings.HasSuffix(strings.TrimRight(before, " \t"), "\n") {
+			hint = "; join steps with |"
+		}
+		return nil, fmt.Errorf("%s: %w%s", at, err, hint)
 	}
 	return query, err
 }
 
 // compileWithFunctions provides the functions whose calls have replaced parts of jq.
 // The numbers are the least and the most arguments of each.
-func compileWithFunctions(query *gojq.Query, more ...gojq.CompilerOption) (*gojq.Code, error) {
+func compileWithFunctions(
+	query *gojq.Query, comparison func(any, []any) any, more ...gojq.CompilerOption,
+) (*gojq.Code, error) {
 	return gojq.Compile(query, append(more,
-		gojq.WithFunction("_compare", 3, 3, compare),
+		gojq.WithFunction("_compare", 3, 3, comparison),
 		gojq.WithFunction("_fromdate", 0, 0, fromDate),
 		gojq.WithFunction("_operand", 0, 0, operand))...)
 }
@@ -120,6 +131,7 @@ func restrict(queries ...*gojq.Query) error {
 		if q.Term != nil {
 			readsNumber := callsAny(q, "tonumber")
 			err = restrictTerm(q.Term)
+			readNumericArguments(q, "_operand")
 			tolerateErrors(q)
 			if readsNumber { // if it has failed, so does _operand, which is a doubt
 				either := &gojq.Query{Left: &gojq.Query{Term: q.Term}, Op: gojq.OpAlt, Right: call("_operand")}

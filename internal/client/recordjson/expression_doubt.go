@@ -84,7 +84,12 @@ func doubtOfComparison(args []any) error {
 	if gojq.TypeOf(left) == gojq.TypeOf(right) || gojq.TypeOf(asNumber(left)) == gojq.TypeOf(asNumber(right)) {
 		return nil
 	}
-	return fmt.Errorf("%s cannot compare its types %s and %s", args[1], gojq.TypeOf(left), gojq.TypeOf(right))
+	leftType, rightType := gojq.TypeOf(left), gojq.TypeOf(right)
+	if leftType+rightType == "stringnumber" || leftType+rightType == "numberstring" {
+		return fmt.Errorf("%s cannot compare a number with a string that is not one in JSON; "+
+			`for text such as "007", use tonumber`, args[1])
+	}
+	return fmt.Errorf("%s cannot compare its types %s and %s", args[1], leftType, rightType)
 }
 
 // compileStrictly is like compileWithFunctions, but the code halts at the first doubt.

@@ -173,7 +173,7 @@ var errNotARecord = errors.New("the mapping must return a record with its key an
 	"change the value as in .value |= {id, total}, and remove the key with .key = null")
 
 var errNotATimestamp = errors.New("the timestamp is neither Unix milliseconds nor a time with its zone, " +
-	"such as 2026-01-31T15:04:05Z")
+	"such as 2026-01-31T15:04:05Z; for seconds, as from fromdate, add * 1000")
 
 // convert compares an output with the input.
 func (m *Mapping) convert(r *Record, in input, output any, values *valueWriter) (result Mapped, err error) {

@@ -44,7 +44,8 @@ func isWordLiteral(q *gojq.Query) bool {
 func numberOfText(v any, _ []any) any {
 	number := asNumber(v)
 	if _, isText := number.(string); isText {
-		return plainError("-, *, / and % need numbers, and a string does not hold one")
+		return plainError(`-, *, / and % need numbers, as abs and round do, and a string is not one in JSON; ` +
+			`for text such as "007", use tonumber`)
 	}
 	return number
 }

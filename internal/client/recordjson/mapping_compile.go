@@ -71,7 +71,9 @@ func (m *Mapping) compileEdit(query *gojq.Query, secrets Secrets) error {
 		return err
 	}
 	m.needs.followEdit(query, m.writes)
-	if err := checkRoot(m.needs); err != nil {
+	err := checkRoot(m.needs)
+	visitSteps(query, func(step *gojq.Query) { err = cmp.Or(err, checkTimestampUnit(step)) })
+	if err != nil {
 		return err
 	}
 	for name := range m.writes.members {
@@ -98,8 +100,9 @@ func (m *Mapping) compileEdit(query *gojq.Query, secrets Secrets) error {
 	visitQueries(reflect.ValueOf(query), tolerateNull)
 	visitQueries(reflect.ValueOf(query), alignWithFilters)
 	visitQueries(reflect.ValueOf(query), readNumericText)
+	visitQueries(reflect.ValueOf(query), func(q *gojq.Query) { readNumericArguments(q, "_number") })
 	readsEnvironment := false
-	code, err := compileWithFunctions(query, append(guard.functions(),
+	code, err := compileWithFunctions(query, compareOrFail, append(guard.functions(),
 		gojq.WithFunction("_present", 3, 3, requirePresent),
 		gojq.WithFunction("_number", 0, 0, numberOfText),
 		gojq.WithFunction("_hmac", 1, 1, secrets.hash),
@@ -152,6 +155,14 @@ func alignWithFilters(q *gojq.Query) {
 	if q.Term != nil && q.Term.Func != nil && q.Term.Func.Name == "fromdate" && len(q.Term.Func.Args) == 0 {
 		q.Term.Func.Name = "_fromdate"
 	}
+}
+
+// compareOrFail is compare for a mapping, where a wrong answer would drop or misroute the record.
+func compareOrFail(_ any, args []any) any {
+	if doubt := doubtOfComparison(args); doubt != nil {
+		return plainError(doubt.Error())
+	}
+	return compare(nil, args)
 }
 
 func isComparison(op gojq.Operator) bool { return gojq.OpEq <= op && op <= gojq.OpLe }

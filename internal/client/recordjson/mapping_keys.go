@@ -29,7 +29,8 @@ func NewKeyMapping(edit string, secrets Secrets) (*Mapping, error) {
 		}
 		if !needs.isOnly("key") || !writes.isOnly("key") {
 			return nil, fmt.Errorf("the key of a table must follow from the old key alone, because a deletion has "+
-				"no value; %s may need more, so change the key in a --map of its own", WithoutStrings(step.String()))
+				"no value; %s may need more. If it does not, change the key in a --map of its own",
+				WithoutStrings(step.String()))
 		}
 		steps = append(steps, "("+step.String()+")")
 	}

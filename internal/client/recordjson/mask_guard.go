@@ -5,6 +5,7 @@ import (
 	"reflect"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/itchyny/gojq"
 )
@@ -55,6 +56,9 @@ func guardMasks(edit *gojq.Query) *maskGuard {
 		case isCallOf(q, "del"):
 			g.guardPath(q.Term.Func.Args[0], step)
 		case q.Op == gojq.OpModify:
+			step.hasDefault = containsQuery(q.Right, isAlternative)
+			g.guardPath(q.Left, step)
+		case q.Op == gojq.OpAssign && rewritesItself(q):
 			g.guardPath(q.Left, step)
 		case q.Op == gojq.OpAssign && containsQuery(q.Left, hasQuestionMark):
 			step.isOptional = true
@@ -63,6 +67,21 @@ func guardMasks(edit *gojq.Query) *maskGuard {
 		}
 	}
 	return g
+}
+
+func isAlternative(q *gojq.Query) bool { return q.Op == gojq.OpAlt }
+
+// rewritesItself reports whether an assignment computes a field from its old value, for which it has no default.
+// It then cannot mean to add that field.
+func rewritesItself(assignment *gojq.Query) bool {
+	path := assignment.Left.String()
+	reads := func(q *gojq.Query) bool {
+		rest, hasPath := strings.CutPrefix(q.String(), path)
+		return q.Term != nil && hasPath && (rest == "" || rest[0] == '.' || rest[0] == '[')
+	}
+	allowsAbsence := func(q *gojq.Query) bool { return isAlternative(q) || isNullLiteral(q) || hasQuestionMark(q) }
+	isField := len(namesOf(assignment.Left.Term)) > 1
+	return isField && containsQuery(assignment.Right, reads) && !containsQuery(assignment.Right, allowsAbsence)
 }
 
 // addDefinition must get inner definitions first, because their parameters hide those of outer ones.
@@ -116,6 +135,7 @@ func (g *maskGuard) guardPath(q *gojq.Query, first maskStep) (isRecursion bool) 
 func (g *maskGuard) guardTerm(q *gojq.Query, step maskStep) (isRecursion bool) {
 	step.path = q.Term.String()
 	isMarked := hasQuestionMark(q)
+	wasOptional := step.isOptional
 	step.isOptional = step.isOptional || isMarked
 	head, suffixes := *q.Term, q.Term.SuffixList
 	head.SuffixList = nil
@@ -129,7 +149,9 @@ func (g *maskGuard) guardTerm(q *gojq.Query, step maskStep) (isRecursion bool) {
 		path = &gojq.Query{Term: &gojq.Term{Type: gojq.TermTypeTry, Try: &gojq.Try{Body: path}}}
 	}
 	var bindings []*gojq.Query
-	for _, suffix := range suffixes {
+	excused := countExcused(suffixes)
+	for i, suffix := range suffixes {
+		step.isOptional = wasOptional || i < excused
 		if !suffix.Optional { // the tests take the place of a question mark
 			path = &gojq.Query{Left: path, Op: gojq.OpPipe, Right: g.guardSuffix(suffix, step, &bindings)}
 			step.followsRecursion = false
@@ -141,6 +163,21 @@ func (g *maskGuard) guardTerm(q *gojq.Query, step maskStep) (isRecursion bool) {
 	}
 	q.Term = &gojq.Term{Type: gojq.TermTypeQuery, Query: path}
 	return step.followsRecursion
+}
+
+// countExcused returns how many of the first suffixes may be missing. A question mark covers the whole path,
+// but []? says only that the list may be missing.
+func countExcused(suffixes []*gojq.Suffix) (n int) {
+	for i, suffix := range suffixes {
+		switch {
+		case !suffix.Optional:
+		case i > 0 && suffixes[i-1].Iter:
+			n = i
+		default:
+			return len(suffixes)
+		}
+	}
+	return n
 }
 
 // guardHead is guardPath for a term without suffixes.

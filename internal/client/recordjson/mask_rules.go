@@ -20,6 +20,7 @@ type maskStep struct {
 	path             string // the whole one, for errors
 	isOptional       bool   // the path has a question mark
 	isAssigned       bool   // the path is that of =, which may add a field
+	hasDefault       bool   // the change has //, so it also applies to an optional field that is missing
 	followsRecursion bool   // its input is any part of the record, as after ..
 }
 
@@ -41,7 +42,7 @@ func (s maskStep) admits(parent any, args []any) any {
 			return true
 		}
 		if isName && s.isOptional {
-			return !s.followsRecursion
+			return (s.isAssigned || s.hasDefault) && !s.followsRecursion
 		}
 	case []any:
 		isWithin := gojq.Compare(args[0], len(parent)) < 0 && gojq.Compare(args[0], -len(parent)) >= 0
@@ -50,6 +51,9 @@ func (s maskStep) admits(parent any, args []any) any {
 		}
 		if !isName && len(parent) == 0 {
 			return false
+		}
+		if isName && len(parent) > 0 && !s.followsRecursion {
+			return halt(plainError(s.path + " names a field of a list; reach its items as in .value.items[].email"))
 		}
 	}
 	if s.isOptional {

@@ -32,7 +32,7 @@ func Parse(text []byte) (any, error) { return ParseSelected(text, nil) }
 type Selection map[string]Selection
 
 // ParseSelected is like Parse, but omits the members that are not selected. An array has no members,
-// so it is empty unless it is selected as a whole. All of text is checked.
+// so unless it is selected as a whole, one null stands for its items. All of text is checked.
 func ParseSelected(text []byte, selection Selection) (any, error) {
 	if !utf8.Valid(text) {
 		return nil, ErrNotUTF8
@@ -93,6 +93,9 @@ func (p *parser) parseValue(selection Selection) (any, error) {
 	}
 	switch raw[0] {
 	case '[':
+		if len(bytes.TrimSpace(raw[1:])) > 1 {
+			return []any{nil}, nil
+		}
 		return []any{}, nil
 	case '"':
 		return p.unquote(raw), nil

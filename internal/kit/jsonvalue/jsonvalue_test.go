@@ -40,7 +40,7 @@ func prune(value any, selection Selection) any {
 	}
 	switch value := value.(type) {
 	case []any:
-		return []any{}
+		return make([]any, min(len(value), 1))
 	case map[string]any:
 		pruned := map[string]any{}
 		for name, inner := range selection {

@@ -22,7 +22,7 @@ const (
 // The errors that an option of the Parser prevents.
 var (
 	ErrNoZone  = errors.New("it has no zone")
-	ErrNoOrder = errors.New("its day and month could be exchanged")
+	ErrNoOrder = errors.New("the order of day and month is not known for its format")
 )
 
 // Parser is not safe for concurrent use. Its zero value reads the times that need no option.
@@ -93,7 +93,8 @@ func (p *Parser) parse(text string) (t time.Time, hasZone bool, err error) {
 			return t, false, fmt.Errorf("%.40q is ambiguous: %w", text, ErrNoOrder)
 		}
 	}
-	return t, false, fmt.Errorf("%.40q is not a date with a year of four digits, such as 2026-01-31 15:04:05Z", text)
+	return t, false, fmt.Errorf("%.40q is not a date that exists, with a year of four digits and any zone as an "+
+		"offset, such as 2026-01-31 15:04:05+01:00", text)
 }
 
 // These are parts of layouts of package time, which also accepts a fraction after the seconds.
