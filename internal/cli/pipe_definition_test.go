@@ -17,6 +17,13 @@ func TestPipeNameKeepsItsRoutes(t *testing.T) {
 	const refusal = `belongs to a pipe that writes to a, a-\(.value), b`
 	expect(exitFailed, refusal, "--to", `if .value > 5 then "a" elif .key then "b" else "a-\(.key)" end`)
 	expect(exitFailed, refusal, "--map", `.topic = "b"`)
+	s.expect("pipe status p", exitOK, "finished")
+
+	expect(exitUsage, "must differ from --to", "--map", `.topic = "b"`, "--rejects", "b")
+	s.expectPipe(exitFailed, "the topic of --rejects", "q", "--topics", "in", "--to", `"a-\(.value)"`, "--rejects", "a-1")
+	if got := s.mustRun("", "consume", "a-1", "--until", "end"); got != "" {
+		t.Errorf("the rejects have %s", got)
+	}
 }
 
 func TestPipeNameKeepsItsDefinition(t *testing.T) {

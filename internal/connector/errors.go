@@ -31,3 +31,16 @@ func IsPermanent(err error) bool {
 	}
 	return slices.ContainsFunc(permanent, func(target error) bool { return errors.Is(err, target) })
 }
+
+// foreignError is the error of a process whose name belongs to another connector.
+type foreignError struct{ error }
+
+func (e foreignError) Unwrap() error { return e.error }
+
+// OfAnotherConnector marks an error, which may be nil, so that RunShared leaves the status of the name alone.
+func OfAnotherConnector(err error) error {
+	if err == nil {
+		return nil
+	}
+	return foreignError{err}
+}

@@ -2,6 +2,7 @@ package connector
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"sync"
 
@@ -28,9 +29,12 @@ func (r *Runner) RunShared(ctx context.Context, work func(context.Context) error
 		isFinished := err == nil && working.Err() == nil
 		stop()
 		reporter.Wait()
+		_, isForeign := errors.AsType[foreignError](err)
 		switch {
 		case joinErr != nil:
 			return joinErr
+		case isForeign:
+			return err
 		case err != nil:
 			inspect(ctx)
 			r.reportError(admin.ConnectorStopped, err)
@@ -54,7 +58,10 @@ func (r *Runner) reportDuringTerms(ctx context.Context, m *member, inspect func(
 			return err
 		}
 		var publisher sync.WaitGroup
-		publisher.Go(func() { r.publishUntilDone(term, m.client) })
+		publisher.Go(func() {
+			r.awaitStart(term)
+			r.publishUntilDone(term, m.client)
+		})
 		for {
 			inspect(term)
 			if env.Sleep(term, env.RealClock{}, admin.ConnectorReportInterval/2) != nil {
@@ -64,4 +71,13 @@ func (r *Runner) reportDuringTerms(ctx context.Context, m *member, inspect func(
 		publisher.Wait()
 	}
 	return nil
+}
+
+// awaitStart gives the work time to find that the name belongs to another connector.
+func (r *Runner) awaitStart(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, admin.ConnectorReportInterval)
+	defer cancel()
+	for r.status().State == admin.ConnectorStarting && ctx.Err() == nil {
+		_ = env.Sleep(ctx, env.RealClock{}, stateCheckInterval/4) // the loop checks ctx
+	}
 }

@@ -58,15 +58,13 @@ func (r *Runner) status() admin.ConnectorStatus {
 
 func (r *Runner) publishUntilDone(ctx context.Context, client *kgo.Client) {
 	var last admin.ConnectorStatus
-	for {
+	for ctx.Err() == nil {
 		s := r.status()
 		if s.State != last.State || s.Time.Sub(last.Time) >= admin.ConnectorReportInterval {
 			last = s
 			r.publish(ctx, client)
 		}
-		if env.Sleep(ctx, env.RealClock{}, stateCheckInterval) != nil {
-			return
-		}
+		_ = env.Sleep(ctx, env.RealClock{}, stateCheckInterval) // the loop checks ctx
 	}
 }
 

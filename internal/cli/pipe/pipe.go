@@ -56,7 +56,7 @@ a filter on the value, and stays a tombstone. --from and --until are positions a
 
 A pipe that filters or routes between compacted topics needs --mode.`,
 		Example: `  moldau pipe mask --topics orders --to orders-masked --map 'del(.value.email)' --dry-run
-  moldau pipe route --topics access --to '"access-\(.value.status)"' --rejects access-bad
+  moldau pipe route --topics access --to '"access-\(.value.status)"' --rejects rejected
   moldau pipe replay --topics orders --to-context staging --from @-2h --until @-1h
   moldau pipe status`,
 		Args: command.ArgsBetween(1, 1),
@@ -111,7 +111,9 @@ func run(ctx context.Context, c *command.CLI, name string, f *flags) error {
 	command.TuneGCForRecords(ctx, c)
 	err = p.Run(ctx)
 	written, rejected := p.Totals()
-	runner.Log.Info("the pipe has ended", "written", written, "rejected", rejected)
+	if err == nil || written+rejected > 0 {
+		runner.Log.Info("the pipe has ended", "written", written, "rejected", rejected)
+	}
 	return err
 }
 
@@ -224,10 +226,24 @@ func (f *flags) checkTopics() error {
 		return command.Usagef("--to is required, unless --to-context is given or --map sets .topic")
 	case isLocal && slices.Contains(o.Topics, o.To), slices.Contains(o.Topics, o.Rejects):
 		return command.Usagef("the pipe would read what it writes; --to and --rejects must not be in --topics")
-	case isLocal && o.Rejects != "" && o.Rejects == o.To:
+	case isLocal && o.Rejects != "" && slices.Contains(f.namedDestinations(), o.Rejects):
 		return command.Usagef("--rejects gets records without their changes, so it must differ from --to")
 	}
 	return nil
+}
+
+// namedDestinations returns the topics that a flag or an expression spells out.
+func (f *flags) namedDestinations() []string {
+	topics := slices.Clone(f.options.Destinations)
+	if f.options.To != "" {
+		topics = append(topics, f.options.To)
+	}
+	for _, route := range f.options.Mapping.Routes() {
+		if topic, isWhole := route.Prefix(); isWhole && f.options.Destinations == nil {
+			topics = append(topics, topic)
+		}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(topics)))
 }
 
 func clusterOf(c *command.CLI, clientID string) pipe.Cluster {

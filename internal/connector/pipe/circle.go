@@ -11,9 +11,10 @@ import (
 	"github.com/moldau/moldau/internal/client/admin"
 )
 
-// checkCircle warns if the output of the pipe returns to it through other running pipes of its cluster. It does
-// not refuse, because a filter may end each record's round.
-func (p *Pipe) checkCircle(ctx context.Context, cl *admin.Client) error {
+// checkNeighbors warns if the output of the pipe returns to it through other running pipes of its cluster, or if
+// it shares a table with one. It does not refuse, because a filter may end each record's round, and the keys of
+// two pipes may differ.
+func (p *Pipe) checkNeighbors(ctx context.Context, cl *admin.Client) error {
 	stored, err := cl.PipeDefinitions(ctx)
 	if err != nil {
 		return err
@@ -24,7 +25,7 @@ func (p *Pipe) checkCircle(ctx context.Context, cl *admin.Client) error {
 			pipes[name] = d
 		}
 	}
-	if findCircle(pipes, p.runner.Name) == nil {
+	if findCircle(pipes, p.runner.Name) == nil && findSharers(pipes, p.runner.Name) == nil {
 		return nil
 	}
 	reports, err := cl.ListConnectors(ctx, admin.Pipes, time.Now())
@@ -40,7 +41,23 @@ func (p *Pipe) checkCircle(ctx context.Context, cl *admin.Client) error {
 		p.warn(fmt.Sprintf("the pipes %s form a circle, in which records multiply unless a filter drops them",
 			strings.Join(circle, ", ")))
 	}
+	for _, other := range findSharers(pipes, p.runner.Name) {
+		p.warn(fmt.Sprintf("the pipe %s writes to a destination of this one, where --mode table deletes the rows "+
+			"of other writers that have the same keys", other))
+	}
 	return nil
+}
+
+// findSharers returns the pipes that have a destination in common with one, if either is a table.
+func findSharers(pipes map[string]definition, name string) (others []string) {
+	own := pipes[name]
+	isShared := func(topic string) bool { return slices.Contains(own.topics(), topic) }
+	for _, other := range slices.Sorted(maps.Keys(pipes)) {
+		if d := pipes[other]; other != name && (own.IsTable || d.IsTable) && slices.ContainsFunc(d.topics(), isShared) {
+			others = append(others, other)
+		}
+	}
+	return others
 }
 
 // findCircle returns the pipes through which the output of first reaches it again, or nil.

@@ -19,3 +19,11 @@ func TestFindCircle(t *testing.T) {
 		}
 	}
 }
+
+func TestFindSharers(t *testing.T) {
+	t.Parallel()
+	pipes := map[string]definition{"a": {To: "x", IsTable: true}, "b": {Destinations: []string{"x", "y"}}, "c": {To: "y"}}
+	if got := findSharers(pipes, "b"); len(got) != 1 || got[0] != "a" {
+		t.Errorf("b shares a table with %q", got)
+	}
+}

@@ -23,7 +23,10 @@ type definition struct {
 	Context      string   `json:"context"`      // of the destination; empty for the source cluster
 	Destinations []string `json:"destinations"` // that an expression may choose, if they are listed
 	// Routes are what the expressions can choose, unless Destinations says so.
-	Routes []recordjson.Route `json:"routes"`
+	Routes  []recordjson.Route `json:"routes"`
+	IsTable bool               `json:"isTable"`
+	// Expressions is the digest that the status shows.
+	Expressions string `json:"expressions"`
 	// From and Until are as they were typed, because a position such as "end" moves.
 	From  string `json:"from"`
 	Until string `json:"until"`
@@ -82,6 +85,8 @@ func (p *Pipe) currentDefinition(ctx context.Context, cl *admin.Client) (definit
 		To:           o.To,
 		Context:      o.TargetName,
 		Destinations: o.Destinations,
+		IsTable:      o.Mode == Table,
+		Expressions:  digestOf(o.Expressions),
 		From:         o.FromText,
 		Until:        o.UntilText,
 		TopicIDs:     map[string]string{},
@@ -121,15 +126,30 @@ func (p *Pipe) checkDefinition(ctx context.Context, cl *admin.Client, s starts) 
 	}
 	if len(s.committed) > 0 { // otherwise the group was deleted, and the name is free
 		if err := cmp.Or(p.checkDestination(*stored), p.checkRange(*stored, s)); err != nil {
-			return nil, err
+			return nil, connector.OfAnotherConnector(err)
 		}
 		d.From = cmp.Or(d.From, stored.From)
+		p.logChanges(*stored, d)
 	}
 	d.From = cmp.Or(d.From, defaultFrom)
 	if encoded := d.encode(); !bytes.Equal(encoded, stored.encode()) {
 		return encoded, nil
 	}
 	return nil, nil
+}
+
+func (p *Pipe) logChanges(stored, current definition) {
+	hasChanged := stored.Expressions != current.Expressions
+	switch {
+	case p.hasStarted:
+	case current.IsTable && (hasChanged || !stored.IsTable):
+		p.runner.Log.Warn("the expressions or the mode have changed, which affects only the rows that change later",
+			"remedy", "stop the pipe, and run: moldau group seek "+humanize.ShellWord(p.group())+" --to start")
+	case hasChanged && current.Expressions == "":
+		p.runner.Log.Warn("the pipe had expressions in its last run, and now copies each record as it is")
+	case hasChanged:
+		p.runner.Log.Info("the expressions have changed since the last run", "expressions", p.options.Expressions)
+	}
 }
 
 const defaultFrom = "start"
@@ -169,7 +189,7 @@ func (p *Pipe) confirmDestination(ctx context.Context, cl *admin.Client) error {
 	if stored == nil {
 		return err
 	}
-	return p.checkDestination(*stored)
+	return connector.OfAnotherConnector(p.checkDestination(*stored))
 }
 
 func (p *Pipe) checkRange(stored definition, s starts) error {

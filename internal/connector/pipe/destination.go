@@ -142,6 +142,9 @@ func (d *destination) place(r *kgo.Record, sourcePartition int32, now time.Time)
 			return errLargeRecord
 		}
 	}
+	if r.Key == nil && d.rules.IsCompacted() {
+		return errors.New("the result has no key, but its topic is compacted; set one as in .key = .value.id")
+	}
 	return d.rules.Check(r, now)
 }
 
@@ -151,7 +154,8 @@ var nameInText = regexp.MustCompile(`[a-zA-Z0-9._-]+`)
 // hideComputedName removes the name of a destination from an error about it, unless the user has typed that name.
 // A computed name can be a record's data, and errors of the cluster and the registry repeat it too.
 func (o *Options) hideComputedName(err error, topic string) error {
-	if slices.Contains(slices.Concat(o.Topics, o.Destinations, []string{o.To, o.Rejects}), topic) {
+	typed := slices.Concat(o.Topics, o.Destinations, []string{o.To, o.Rejects})
+	if slices.Contains(typed, topic) || slices.Contains(o.Mapping.Routes(), recordjson.Route(topic)) {
 		return err
 	}
 	hide := func(word string) string {

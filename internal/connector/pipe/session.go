@@ -100,8 +100,8 @@ func (s *session) deliver(ctx context.Context, fetches kgo.Fetches) (*batch, err
 		if err := s.confirmDestination(ctx, s.source); err != nil {
 			return nil, err
 		}
-		if err := s.checkCircle(ctx, s.source); err != nil && ctx.Err() == nil {
-			s.runner.Log.Warn("cannot check whether pipes form a circle", "error", err)
+		if err := s.checkNeighbors(ctx, s.source); err != nil && ctx.Err() == nil {
+			s.runner.Log.Warn("cannot compare this pipe with the others", "error", err)
 		}
 	}
 	b, err := s.process(ctx, fetches)

@@ -177,7 +177,9 @@ func (t *transformer) checkLoop(topic string) error {
 	case t.isLocal && slices.Contains(t.options.Topics, topic):
 		return recordError{fmt.Errorf("its destination %s is an input of the pipe", topic)}
 	case t.isLocal && topic == t.options.Rejects && topic != "":
-		return recordError{fmt.Errorf("its destination %s is that of --rejects, which has unmasked records", topic)}
+		// As a reject, it would reach that very destination without its mask.
+		return connector.Stopf("give --rejects a topic that the expression cannot choose",
+			"the destination of a record is %s, the topic of --rejects, which has unmasked records", topic)
 	}
 	return nil
 }
@@ -232,8 +234,8 @@ func (p *Pipe) stopAt(r *kgo.Record, cause error) error {
 		"moldau group seek %s --to %d --topic %s:%d", humanize.ShellWord(p.group()), r.Offset+1,
 		humanize.ShellWord(r.Topic), r.Partition)
 	if errors.Is(cause, recordjson.ErrTombstone) {
-		hint = "--mode table sends it to every destination; otherwise select records with --filter, " +
-			"test for .value == null in the mapping, or add --drop-tombstones"
+		hint = "if the key stays, --mode table sends it to every destination; otherwise select records " +
+			"with --filter, test for .value == null in the mapping, or add --drop-tombstones"
 	}
 	return connector.Stopf(cmp.Or(hintOf(cause), hint), "%v", atRecord(r, cause))
 }
