@@ -11,7 +11,7 @@ import (
 // names is listed after them.
 var commandGroups = []struct{ title, commands string }{
 	{"Run brokers", "serve dev demo"},
-	{"Topics and records", "topic produce consume group queue schema hook pipe streams pg iceberg txn"},
+	{"Topics and records", "topic produce consume group queue schema run hook pipe streams pg iceberg txn"},
 	{"Operate a cluster", "cluster client config apply export backup mirror tier"},
 	{"Secure a cluster", "security user token acl quota"},
 	{"Diagnose", "debug log bench"},

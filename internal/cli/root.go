@@ -19,6 +19,7 @@ import (
 	"github.com/moldau/moldau/internal/cli/mirror"
 	"github.com/moldau/moldau/internal/cli/pg"
 	"github.com/moldau/moldau/internal/cli/pipe"
+	"github.com/moldau/moldau/internal/cli/pipeline"
 	"github.com/moldau/moldau/internal/cli/queue"
 	"github.com/moldau/moldau/internal/cli/records"
 	"github.com/moldau/moldau/internal/cli/schema"
@@ -57,6 +58,7 @@ func newRoot(c *command.CLI) *cobra.Command {
 		mirror.New(c),
 		cluster.NewClients(c),
 		group.NewStreams(c),
+		pipeline.New(c),
 		hook.New(c),
 		pipe.New(c),
 		pg.New(c),

@@ -6,12 +6,15 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/client/admin"
 )
 
 const (
@@ -45,7 +48,9 @@ func (r *Runner) join(ctx context.Context) (*member, error) {
 		return nil, err
 	}
 	m := &member{topic: r.System.StatusTopic(), changed: make(chan struct{}, 1)}
+	clientID := strings.TrimSuffix(r.ID()+admin.RevisionSeparator+r.Expressions.Revision, admin.RevisionSeparator)
 	client, err := r.Kafka(ctx,
+		kgo.ClientID(clientID),
 		kgo.ConsumerGroup(r.System.CopiesGroup(r.Kind, r.Name)),
 		kgo.ConsumeTopics(r.System.StatusTopic()),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()),

@@ -24,19 +24,25 @@ const backoffMin, backoffMax = 100 * time.Millisecond, 5 * time.Second
 // Runner runs one copy (process) of a connector. A consumer group makes one copy the active one for
 // a period, its term, while the others stand by. Set the exported fields before calling a method.
 type Runner struct {
-	System   admin.ConnectorSystem
-	Kind     admin.ConnectorKind
-	Name     string
-	Location string // of the database or warehouse, without secrets
+	System      admin.ConnectorSystem
+	Kind        admin.ConnectorKind
+	Name        string
+	Location    string // of the database or warehouse, without secrets
+	Expressions Expressions
+	Outputs     []string // see admin.ConnectorStatus
 	// IsPermanent reports whether an error ends the connector. See the function of this name.
 	IsPermanent func(error) bool
 	// Kafka returns a new client with the user's connection settings and the given options.
 	Kafka func(context.Context, ...kgo.Opt) (*kgo.Client, error)
 	Log   *slog.Logger
 
+	// IsRestart says that an error has stopped the connector's last run in this process.
+	IsRestart bool
+
 	MetricsAddress string               // host:port, or "" to serve no metrics
 	Metrics        func(*metric.Writer) // writes the connector's own metrics; may be nil
 
+	isMember atomic.Bool
 	isActive atomic.Bool
 	retries  atomic.Int64
 	mu       struct {
@@ -84,6 +90,8 @@ func (r *Runner) asMember(ctx context.Context, run func(*member) error) error {
 		return err
 	}
 	defer m.leave()
+	r.isMember.Store(true)
+	defer r.isMember.Store(false)
 	return run(m)
 }
 
@@ -125,6 +133,10 @@ func (r *Runner) resetStatus() {
 			State:    admin.ConnectorStarting,
 			Host:     host,
 			Database: r.Location,
+			Outputs:  r.Outputs,
+
+			Expressions:       r.Expressions.Text,
+			ExpressionsDigest: r.Expressions.Digest(),
 		}
 	})
 }

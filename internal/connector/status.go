@@ -1,9 +1,11 @@
 package connector
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"slices"
@@ -56,6 +58,18 @@ func (r *Runner) status() admin.ConnectorStatus {
 	return s
 }
 
+// StandingBy is the State of a copy that waits for another one to end.
+const StandingBy admin.ConnectorState = "standby"
+
+// State returns that of this copy, and whether it does all that is asked of it.
+func (r *Runner) State() (state admin.ConnectorState, isWorking bool) {
+	s := r.status()
+	if r.isMember.Load() && !r.isActive.Load() {
+		return StandingBy, true
+	}
+	return cmp.Or(s.State, admin.ConnectorStarting), s.IsWorking() || s.State == admin.ConnectorFinished
+}
+
 func (r *Runner) publishUntilDone(ctx context.Context, client *kgo.Client) {
 	var last admin.ConnectorStatus
 	for ctx.Err() == nil {
@@ -87,7 +101,7 @@ func (r *Runner) Labels(more ...string) []string {
 }
 
 func (r *Runner) serveMetrics() (stop func(), err error) {
-	url, stop, err := ServeMetrics(r.MetricsAddress, r.writeMetrics)
+	url, stop, err := ServeMetrics(r.MetricsAddress, r.WriteMetrics)
 	if err == nil {
 		r.Log.Info("serving metrics", "url", url)
 	}
@@ -96,14 +110,20 @@ func (r *Runner) serveMetrics() (stop func(), err error) {
 
 // ServeMetrics calls write for each request to the URL that it returns, until stop is called.
 func ServeMetrics(address string, write func(*metric.Writer)) (url string, stop func(), err error) {
+	return ServeMetricsBeside(http.NewServeMux(), address, func(w io.Writer) { write(metric.NewWriter(w)) })
+}
+
+// ServeMetricsBeside is ServeMetrics for a port that has other routes too.
+func ServeMetricsBeside(
+	routes *http.ServeMux, address string, write func(io.Writer),
+) (url string, stop func(), err error) {
 	listener, err := net.Listen("tcp", address)
 	if err != nil {
 		return "", nil, fmt.Errorf("serve metrics: %w", err)
 	}
-	routes := http.NewServeMux()
 	routes.HandleFunc("GET /metrics", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
-		write(metric.NewWriter(w))
+		write(w)
 	})
 	server := &http.Server{Handler: routes, ReadTimeout: scrapeTimeout, WriteTimeout: scrapeTimeout}
 	var serving sync.WaitGroup
@@ -114,7 +134,8 @@ func ServeMetrics(address string, write func(*metric.Writer)) (url string, stop 
 	}, nil
 }
 
-func (r *Runner) writeMetrics(w *metric.Writer) {
+// WriteMetrics writes those of the connector.
+func (r *Runner) WriteMetrics(w *metric.Writer) {
 	s := r.status()
 	isActive := r.isActive.Load()
 	isRunning := isActive && (s.State == admin.ConnectorRunning || s.State == admin.ConnectorCopying)

@@ -36,6 +36,7 @@ var withoutGolden = map[string]string{
 	"moldau.damaged":   "it holds a message for people",
 
 	"internal/proto/mirrorctl":          "it compresses the payloads of other packages",
+	"internal/connector/supervisor":     "its JSON is for HTTP clients",
 	"internal/node/broker":              "it sends a kerberos.Authenticator",
 	"internal/node/listener/httpserver": "its JSON is for HTTP clients",
 	"internal/node/registry":            "its JSON is for HTTP clients",

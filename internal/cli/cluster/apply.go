@@ -16,6 +16,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/moldau/moldau/internal/cli/command"
+	"github.com/moldau/moldau/internal/cli/pipeline"
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/client/apply"
 	"github.com/moldau/moldau/internal/client/recordjson"
@@ -45,6 +46,8 @@ after a failure. 'moldau export' writes such a file, and docs/operate/apply/file
       partitions: 6
       configs:
         retention.ms: 30d
+
+For the workers of 'moldau run', it creates the topics, queues and ACLs that they need.
 
 Nothing is deleted without --prune and --scope. A deletion, or more partitions for a topic
 with records, needs a confirmation or --yes. A change that can delete records, such as a
@@ -110,7 +113,8 @@ func checkApplyPatterns(patterns []string) error {
 }
 
 func runApply(ctx context.Context, c *command.CLI, o applyOptions) error {
-	manifest, err := apply.Load(apply.Sources{Paths: o.files, Stdin: c.Stdin, Getenv: c.Env.Get})
+	sources := apply.Sources{Paths: o.files, Stdin: c.Stdin, Getenv: c.Env.Get, Workers: new(pipeline.File).Add}
+	manifest, err := apply.Load(sources)
 	if err != nil {
 		return err
 	}

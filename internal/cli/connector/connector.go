@@ -13,6 +13,7 @@ import (
 	"github.com/moldau/moldau/internal/cli/command"
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/connector"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // NamePattern matches the names that can be part of the name of a replication slot or a namespace.
@@ -20,6 +21,9 @@ var NamePattern = regexp.MustCompile(`^[a-z][a-z0-9_]{0,39}$`)
 
 // CheckName returns a usage error for a name that a connector of the system cannot have.
 func CheckName(system admin.ConnectorSystem, name string) error {
+	if system == admin.Deliveries { // it has the name of its queue
+		return command.AsUsageError(ident.CheckTopicName(name))
+	}
 	checked := name
 	if system != admin.Postgres && system != admin.Iceberg { // it is only part of the names of groups
 		checked = strings.ReplaceAll(name, "-", "_")

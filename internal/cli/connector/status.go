@@ -63,8 +63,15 @@ With a NAME, it fails unless that connector and all its tables are working.` + o
 func UnknownNameError(system admin.ConnectorSystem, name string) error {
 	return &admin.Error{
 		Message: fmt.Sprintf("no connector named %q has reported", name),
-		Hint:    fmt.Sprintf("list connectors with: moldau %s status", system),
+		Hint:    fmt.Sprintf("list connectors with: moldau %s status", commandOf(system)),
 	}
+}
+
+func commandOf(system admin.ConnectorSystem) string {
+	if system == admin.Deliveries {
+		return "run"
+	}
+	return string(system)
 }
 
 func printConnectors(c *command.CLI, connectors []admin.ConnectorStatus) error {
@@ -137,7 +144,7 @@ func NewForget(c *command.CLI, system admin.ConnectorSystem, whatStays string) *
 		Use:     "forget NAME",
 		Short:   "Remove a retired connector from the status",
 		Long:    "Remove the last report of a connector that no longer runs.\n" + whatStays,
-		Example: fmt.Sprintf("  moldau %s forget reports", system),
+		Example: fmt.Sprintf("  moldau %s forget reports", commandOf(system)),
 		Args:    command.ArgsBetween(1, 1),
 		RunE: c.WithClient(func(ctx context.Context, cl *command.Client, args []string) error {
 			connectors, err := cl.Admin.ListConnectors(ctx, system, c.Now())

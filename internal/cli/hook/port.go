@@ -23,6 +23,8 @@ func (p *Port) Add(set *pflag.FlagSet) {
 	set.StringVar(&p.certificate, "certificate", "", "PEM file with the chain of certificates for HTTPS")
 	set.StringVar(&p.privateKey, "private-key", "", "PEM file with its key (default: the same file)")
 	set.BoolVar(&p.isBehindProxy, "behind-proxy", false, "serve plain HTTP to other machines, because a proxy has TLS")
+	command.MarkField(set, "hooksAddress", "address")
+	command.MarkPath(set, "certificate", "private-key")
 }
 
 // Check refuses plain text on the network, where anybody could read the events and repeat them.

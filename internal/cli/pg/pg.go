@@ -2,11 +2,14 @@
 package pg
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/moldau/moldau/internal/cli/command"
 	cliconnector "github.com/moldau/moldau/internal/cli/connector"
@@ -30,37 +33,72 @@ func New(c *command.CLI) *cobra.Command {
 	)
 }
 
-// connectorFlags are the flags that both connectors have.
-type connectorFlags struct {
-	dsnFile        string
+// commandFlags are those that both commands have besides the flags of their workers.
+type commandFlags struct {
 	check          bool
 	metricsAddress string
 }
 
-func (f *connectorFlags) add(cmd *cobra.Command) {
+func (f *commandFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.StringVar(&f.dsnFile, "dsn-file", "",
-		"file with the connection string, such as postgres://user:password@host/db")
 	flags.BoolVar(&f.check, "check", false, "only test the preconditions, and print the SQL that fixes each")
 	flags.StringVar(&f.metricsAddress, "metrics-address", "", "host:port on which to serve /metrics (default: none)")
 }
 
+type checkedConnector interface {
+	Run(context.Context) error
+	Check(context.Context) (postgres.Findings, error)
+}
+
+func (f *commandFlags) run(ctx context.Context, c *command.CLI, runner *postgres.Runner, s checkedConnector) error {
+	if !f.check {
+		runner.MetricsAddress = f.metricsAddress
+		return s.Run(ctx)
+	}
+	findings, err := s.Check(ctx)
+	if err != nil {
+		return err
+	}
+	return printFindings(c, findings)
+}
+
+func addDSNFlags(set *pflag.FlagSet, dsn *command.Secret) {
+	dsn.AddFlags(set, "dsn", "the connection string, such as postgres://user:password@host/db")
+}
+
+func checkConnector(name string, dsn command.Secret) error {
+	if err := cliconnector.CheckName(admin.Postgres, name); err != nil {
+		return err
+	}
+	if (dsn.File == "") == (dsn.Variable == "") {
+		return command.Usagef("--dsn-file is required, or else --dsn-env")
+	}
+	return nil
+}
+
+func openDatabase(env command.Environ, dsn command.Secret) (*postgres.Database, error) {
+	if dsn.File != "" {
+		return postgres.OpenDatabase(dsn.File)
+	}
+	text, err := dsn.Read(env)
+	if err != nil {
+		return nil, command.Usagef("the DSN: %v", err)
+	}
+	return postgres.OpenDatabaseAt(text)
+}
+
 // newRunner checks a connector's settings without connecting. It logs to standard error.
-func newRunner(c *command.CLI, kind admin.ConnectorKind, name string, flags connectorFlags) (*postgres.Runner, error) {
+func newRunner(c *command.CLI, kind admin.ConnectorKind, name string, dsn command.Secret) (*postgres.Runner, error) {
 	runner, err := cliconnector.NewRunner(c, admin.Postgres, kind, name)
-	if err != nil {
+	if err = cmp.Or(err, checkConnector(name, dsn)); err != nil {
 		return nil, err
 	}
-	if flags.dsnFile == "" {
-		return nil, command.Usagef("--dsn-file is required")
-	}
-	database, err := postgres.OpenDatabase(flags.dsnFile)
+	database, err := openDatabase(c.Env, dsn)
 	if err != nil {
-		return nil, err
+		return nil, command.BlameFlag("dsn-file", err)
 	}
 	runner.Location = database.String()
 	runner.IsPermanent = postgres.IsPermanent
-	runner.MetricsAddress = flags.metricsAddress
 	return &postgres.Runner{Runner: runner, Database: database}, nil
 }
 

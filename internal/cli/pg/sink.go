@@ -1,24 +1,36 @@
 package pg
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/moldau/moldau/internal/cli/command"
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/apply"
 	"github.com/moldau/moldau/internal/connector"
+	"github.com/moldau/moldau/internal/connector/postgres"
 	"github.com/moldau/moldau/internal/connector/postgres/sink"
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/proto/connectorname"
 )
 
+// SinkFlags say what a sink writes.
+type SinkFlags struct {
+	options   sink.Options
+	dsn       command.Secret
+	topics    []string
+	envelope  string
+	timeUnits []string
+}
+
 func newPostgresSink(c *command.CLI) *cobra.Command {
-	var common connectorFlags
-	var options sink.Options
-	var topics []string
-	var envelope string
-	var timeUnits []string
+	var f SinkFlags
+	var common commandFlags
 	cmd := &cobra.Command{
 		Use:   "sink NAME",
 		Short: "Write topics to PostgreSQL tables, exactly once",
@@ -36,40 +48,28 @@ stands for any characters, and also selects later topics. Further copies with th
   moldau pg sink reports --dsn-file reports.dsn --topics revenue,page-views=web.views --dead-letters
   moldau pg sink replica --dsn-file replica.dsn --topics 'shop.*' --alter-tables`,
 		Args: command.ArgsBetween(1, 1),
-		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			if options.Routes, options.Patterns, err = parseRoutes(topics); err != nil {
-				return err
-			}
-			options.IsDebezium = envelope == "debezium"
-			if len(timeUnits) > 0 && !options.IsDebezium {
-				return command.Usagef("--time-units needs --envelope debezium")
-			}
-			if options.TimeUnits, err = parseTimeUnits(timeUnits); err != nil {
-				return err
-			}
-			options.Schemas = c.Schemas
-			runner, err := newRunner(c, admin.ConnectorSink, args[0], common)
+		RunE: func(cmd *cobra.Command, args []string) error {
+			runner, s, err := f.newSink(c, args[0])
 			if err != nil {
 				return err
 			}
-			s := sink.New(runner, options)
-			if !common.check {
-				return s.Run(cmd.Context())
-			}
-			findings, err := s.Check(cmd.Context())
-			if err != nil {
-				return err
-			}
-			return printFindings(c, findings)
+			return common.run(cmd.Context(), c, runner, s)
 		},
 	}
-	flags := cmd.Flags()
-	flags.SortFlags = false
-	flags.StringSliceVar(&topics, "topics", nil, "topics to write, each as TOPIC, TOPIC=TABLE or a pattern with *")
+	cmd.Flags().SortFlags = false
+	f.Add(cmd.Flags())
 	common.add(cmd)
-	flags.Var(command.NewEnumFlag(&envelope, "none", "none", "debezium"), "envelope",
+	return cmd
+}
+
+// Add defines the flags.
+func (f *SinkFlags) Add(flags *pflag.FlagSet) {
+	options := &f.options
+	flags.StringSliceVar(&f.topics, "topics", nil, "topics to write, each as TOPIC, TOPIC=TABLE or a pattern with *")
+	addDSNFlags(flags, &f.dsn)
+	flags.Var(command.NewEnumFlag(&f.envelope, "none", "none", "debezium"), "envelope",
 		"what surrounds the row in a value")
-	flags.StringSliceVar(&timeUnits, "time-units", nil,
+	flags.StringSliceVar(&f.timeUnits, "time-units", nil,
 		"units of Debezium's times in records without a schema, each as [TOPIC.]FIELD=UNIT with days, ms, us or ns")
 	flags.BoolVar(&options.TrustTimeUnits, "trust-time-units", false,
 		"accept timestamps that suggest a mistake in --time-units: after the year 9999, or in early 1970")
@@ -84,7 +84,62 @@ stands for any characters, and also selects later topics. Further copies with th
 	flags.BoolVar(&options.IgnoreDeletions, "ignore-deletions", false,
 		"skip tombstones for tables without a primary key")
 	flags.StringVar(&options.Schema, "offsets-schema", "public", "schema of moldau_offsets and moldau_dead_letters")
-	return cmd
+}
+
+func (f *SinkFlags) parse() (err error) {
+	o := &f.options
+	if o.Routes, o.Patterns, err = parseRoutes(f.topics); err != nil {
+		return err
+	}
+	o.IsDebezium = f.envelope == "debezium"
+	if len(f.timeUnits) > 0 && !o.IsDebezium {
+		return command.Usagef("--time-units needs --envelope debezium")
+	}
+	o.TimeUnits, err = parseTimeUnits(f.timeUnits)
+	return err
+}
+
+// Needs checks the flags, and reads no secret.
+func (f *SinkFlags) Needs(name string) (apply.Needs, error) {
+	if err := cmp.Or(f.parse(), checkConnector(name, f.dsn)); err != nil {
+		return apply.Needs{}, err
+	}
+	n := apply.NewNeeds(admin.Postgres, admin.ConnectorSink, name)
+	n.Allow(access.Group, admin.Postgres.ID(admin.ConnectorSink, name), access.Read)
+	n.AwaitsInputs = true
+	for _, route := range f.options.Routes {
+		n.Inputs = append(n.Inputs, route.Topic)
+	}
+	for _, topic := range slices.Concat(n.Inputs, f.options.Patterns) {
+		n.Allow(access.Topic, topic, access.Read, access.DescribeConfigs)
+		source, rest, _ := strings.Cut(topic, ".")
+		mayBeOfSource := !connector.IsPattern(source) && strings.ContainsAny(rest, ".*")
+		if f.options.AlterTables && mayBeOfSource {
+			n.Allow(access.Topic, connectorname.PositionTopic(source), access.Read, access.DescribeConfigs)
+		}
+	}
+	return n, nil
+}
+
+// Build checks the flags and reads the secrets.
+func (f *SinkFlags) Build(c *command.CLI, name string) (connector.Job, error) {
+	runner, s, err := f.newSink(c, name)
+	if err != nil {
+		return connector.Job{}, err
+	}
+	return connector.Job{Runner: runner.Runner, Run: s.Run}, nil
+}
+
+func (f *SinkFlags) newSink(c *command.CLI, name string) (*postgres.Runner, *sink.Sink, error) {
+	if err := f.parse(); err != nil {
+		return nil, nil, err
+	}
+	f.options.Schemas = c.Schemas
+	runner, err := newRunner(c, admin.ConnectorSink, name, f.dsn)
+	if err != nil {
+		return nil, nil, err
+	}
+	return runner, sink.New(runner, f.options), nil
 }
 
 func parseTimeUnits(entries []string) (map[string]time.Duration, error) {

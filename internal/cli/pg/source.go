@@ -1,6 +1,7 @@
 package pg
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -8,17 +9,22 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/moldau/moldau/internal/cli/command"
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/apply"
 	"github.com/moldau/moldau/internal/client/recordjson"
 	"github.com/moldau/moldau/internal/client/schemas"
 	"github.com/moldau/moldau/internal/connector"
 	"github.com/moldau/moldau/internal/connector/postgres/source"
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/proto/connectorname"
 )
 
-type sourceOptions struct {
-	connectorFlags
+// SourceFlags say what a source copies.
+type SourceFlags struct {
+	dsn             command.Secret
 	tables          []string
 	excludedTables  []string
 	excludedColumns []string
@@ -32,7 +38,8 @@ type sourceOptions struct {
 }
 
 func newPostgresSource(c *command.CLI) *cobra.Command {
-	var o sourceOptions
+	var f SourceFlags
+	var common commandFlags
 	cmd := &cobra.Command{
 		Use:   "source NAME",
 		Short: "Copy tables, and then each of their changes, to topics",
@@ -50,42 +57,89 @@ Further copies with the same NAME stand by.`,
   moldau pg source shop --dsn-file shop.dsn --tables public.users --exclude-columns public.users.password_hash`,
 		Args: command.ArgsBetween(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			s, err := newSource(c, args[0], o)
+			s, err := f.newSource(c, args[0])
 			if err != nil {
 				return err
 			}
-			if !o.check {
-				return s.Run(cmd.Context())
-			}
-			findings, err := s.Check(cmd.Context())
-			if err != nil {
-				return err
-			}
-			return printFindings(c, findings)
+			return common.run(cmd.Context(), c, s.Runner, s)
 		},
 	}
-	o.add(cmd)
-	flags := cmd.Flags()
-	flags.StringSliceVar(&o.tables, "tables", nil, "tables to copy, as schema.table, where * stands for any characters")
-	flags.StringSliceVar(&o.excludedTables, "exclude-tables", nil, "exceptions from the patterns of --tables")
-	flags.StringSliceVar(&o.excludedColumns, "exclude-columns", nil,
-		"columns to leave out, as schema.table.column, where schema.table may be a pattern")
-	flags.BoolVar(&o.skipsCopy, "no-copy", false,
-		"write only the changes of existing tables, as after a move from Debezium")
-	flags.StringVar(&o.format, "format", "json", "json, or avro with the schema registry")
-	flags.StringVar(&o.envelope, "envelope", "none", "none, or debezium for JSON with before, after and op")
-	flags.Int32Var(&o.partitions, "partitions", 1, "partitions of each topic that it creates")
-	flags.DurationVar(&o.compactionLag, "max-compaction-lag", 0,
-		"set max.compaction.lag.ms of the tables' topics, so that deleted rows leave them; at least 7d")
-	flags.Int64Var(&o.resyncRowsMax, "auto-resync-max-rows", 10_000_000,
-		"largest table of a pattern to copy again when a migration changes its old rows; 0 for none")
-	flags.DurationVar(&o.verifyInterval, "verify-interval", 10*time.Second,
-		"how often to look for altered tables and topics, and for a resync")
+	f.Add(cmd.Flags())
+	common.add(cmd)
 	return cmd
 }
 
-func newSource(c *command.CLI, name string, o sourceOptions) (*source.Source, error) {
-	tables, err := parseTableNames(o.tables)
+// Add defines the flags.
+func (f *SourceFlags) Add(flags *pflag.FlagSet) {
+	addDSNFlags(flags, &f.dsn)
+	flags.StringSliceVar(&f.tables, "tables", nil, "tables to copy, as schema.table, where * stands for any characters")
+	flags.StringSliceVar(&f.excludedTables, "exclude-tables", nil, "exceptions from the patterns of --tables")
+	flags.StringSliceVar(&f.excludedColumns, "exclude-columns", nil,
+		"columns to leave out, as schema.table.column, where schema.table may be a pattern")
+	flags.BoolVar(&f.skipsCopy, "no-copy", false,
+		"write only the changes of existing tables, as after a move from Debezium")
+	flags.StringVar(&f.format, "format", "json", "json, or avro with the schema registry")
+	flags.StringVar(&f.envelope, "envelope", "none", "none, or debezium for JSON with before, after and op")
+	flags.Int32Var(&f.partitions, "partitions", 1, "partitions of each topic that it creates")
+	flags.DurationVar(&f.compactionLag, "max-compaction-lag", 0,
+		"set max.compaction.lag.ms of the tables' topics, so that deleted rows leave them; at least 7d")
+	flags.Int64Var(&f.resyncRowsMax, "auto-resync-max-rows", 10_000_000,
+		"largest table of a pattern to copy again when a migration changes its old rows; 0 for none")
+	flags.DurationVar(&f.verifyInterval, "verify-interval", 10*time.Second,
+		"how often to look for altered tables and topics, and for a resync")
+}
+
+// Needs checks the flags, and reads no secret. The source creates the topics that a pattern matches later.
+func (f *SourceFlags) Needs(name string) (apply.Needs, error) {
+	s, err := f.parse()
+	if err = cmp.Or(err, checkConnector(name, f.dsn)); err != nil {
+		return apply.Needs{}, err
+	}
+	id := admin.Postgres.ID(admin.ConnectorSource, name)
+	n := apply.NewNeeds(admin.Postgres, admin.ConnectorSource, name)
+	n.Allow(access.TransactionalID, id, access.Write)
+	own := []access.Operation{access.Create, access.Read, access.Write, access.DescribeConfigs}
+	n.Allow(access.Topic, connectorname.PositionTopic(name), own...)
+	if f.compactionLag != 0 {
+		own = append(own, access.AlterConfigs)
+	}
+	output := apply.Output{Partitions: f.partitions, Configs: map[string]string{}}
+	for key, value := range source.TopicConfigs(f.compactionLag) {
+		output.Configs[key] = *value
+	}
+	for _, table := range s.Tables {
+		output.Name = source.TopicOf(name, table)
+		if table.IsPattern() {
+			output.Name = name + ".*"
+		}
+		n.Outputs = append(n.Outputs, output)
+	}
+	n.Allow(access.Topic, name+".*", own...) // also for the tables of an earlier run
+	return n, nil
+}
+
+// Build checks the flags and reads the secrets.
+func (f *SourceFlags) Build(c *command.CLI, name string) (connector.Job, error) {
+	s, err := f.newSource(c, name)
+	if err != nil {
+		return connector.Job{}, err
+	}
+	return connector.Job{Runner: s.Runner.Runner, Run: s.Run}, nil
+}
+
+func (f *SourceFlags) newSource(c *command.CLI, name string) (*source.Source, error) {
+	s, err := f.parse()
+	if err != nil {
+		return nil, err
+	}
+	s.Registry = func(ctx context.Context) (*schemas.Client, error) { return requireRegistry(ctx, c) }
+	s.Runner, err = newRunner(c, admin.ConnectorSource, name, f.dsn)
+	return s, err
+}
+
+// parse returns a source without its runner and its registry.
+func (f *SourceFlags) parse() (*source.Source, error) {
+	tables, err := parseTableNames(f.tables)
 	if err != nil {
 		return nil, err
 	}
@@ -93,43 +147,37 @@ func newSource(c *command.CLI, name string, o sourceOptions) (*source.Source, er
 		{"json", "none"}:     source.JSON,
 		{"avro", "none"}:     source.Avro,
 		{"json", "debezium"}: source.Debezium,
-	}[[2]string{o.format, o.envelope}]
+	}[[2]string{f.format, f.envelope}]
 	switch {
 	case len(tables) == 0:
 		return nil, command.Usagef("--tables is required")
 	case !isValid:
 		return nil, command.Usagef("use --format json or avro, and --envelope debezium only with json")
-	case o.partitions < 1 || o.verifyInterval <= 0:
+	case f.partitions < 1 || f.verifyInterval <= 0:
 		return nil, command.Usagef("--partitions and --verify-interval must be positive")
-	case o.resyncRowsMax < 0:
+	case f.resyncRowsMax < 0:
 		return nil, command.Usagef("--auto-resync-max-rows must not be negative")
-	case o.compactionLag != 0 && o.compactionLag < source.MinCompactionLag:
+	case f.compactionLag != 0 && f.compactionLag < source.MinCompactionLag:
 		return nil, command.Usagef("--max-compaction-lag must be at least 7d, for which the topics keep every change")
 	}
-	excludedTables, err := parseTableNames(o.excludedTables)
+	excludedTables, err := parseTableNames(f.excludedTables)
 	if err != nil {
 		return nil, err
 	}
-	excludedColumns, err := parseColumnNames(o.excludedColumns, tables)
-	if err != nil {
-		return nil, err
-	}
-	runner, err := newRunner(c, admin.ConnectorSource, name, o.connectorFlags)
+	excludedColumns, err := parseColumnNames(f.excludedColumns, tables)
 	if err != nil {
 		return nil, err
 	}
 	return &source.Source{
-		Runner:            runner,
 		Tables:            tables,
 		ExcludedTables:    excludedTables,
 		ExcludedColumns:   excludedColumns,
-		SkipsFirstCopy:    o.skipsCopy,
+		SkipsFirstCopy:    f.skipsCopy,
 		Encoding:          encoding,
-		Partitions:        o.partitions,
-		MaxCompactionLag:  o.compactionLag,
-		AutoResyncRowsMax: o.resyncRowsMax,
-		VerifyInterval:    o.verifyInterval,
-		Registry:          func(ctx context.Context) (*schemas.Client, error) { return requireRegistry(ctx, c) },
+		Partitions:        f.partitions,
+		MaxCompactionLag:  f.compactionLag,
+		AutoResyncRowsMax: f.resyncRowsMax,
+		VerifyInterval:    f.verifyInterval,
 	}, nil
 }
 

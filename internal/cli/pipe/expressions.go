@@ -2,19 +2,18 @@ package pipe
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/moldau/moldau/internal/cli/command"
 	"github.com/moldau/moldau/internal/client/recordjson"
 	"github.com/moldau/moldau/internal/config"
-	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // readExpression returns the argument of a flag, or the content of the file that it names as @FILE. An empty one
 // is refused, because an unset variable or a truncated file would turn a mask off.
 func readExpression(flag, argument string) (string, error) {
-	path, isFile := strings.CutPrefix(argument, "@")
-	if isFile && !strings.ContainsAny(path, `"|`) { // otherwise it begins with a format of jq, such as @uri
+	if path, isFile := command.CutFile(argument); isFile {
 		content, err := command.ReadLimited(path)
 		if err != nil {
 			return "", command.Usagef("%s: %v", flag, err)
@@ -45,27 +44,23 @@ func joinExpressions(flag string, arguments []string, operator string) (string, 
 	return "(" + strings.Join(expressions, "\n) "+operator+" (") + "\n)", nil
 }
 
-// describeExpressions returns the flags for the status. Each expression may be empty.
-func describeExpressions(filter, route, edit string) string {
-	var flags []string
-	add := func(flag, expression string) {
-		if expression != "" {
-			flags = append(flags, flag+" "+humanize.ShellWord(recordjson.WithoutStrings(expression)))
-		}
-	}
-	add("--filter", filter)
-	add("--to", route)
-	add("--map", edit)
-	return strings.Join(flags, " ")
+var secretArgument = regexp.MustCompile(`^([A-Za-z_]\w*)=(.+)$`)
+
+// A secretReader returns the content of a named secret.
+type secretReader func(name string, source command.Secret) (string, error)
+
+func realSecrets(env command.Environ) secretReader {
+	return func(_ string, source command.Secret) (string, error) { return source.Read(env) }
 }
 
-var secretArgument = regexp.MustCompile(`^([A-Za-z_]\w*)=(.+)$`)
+// namesAsSecrets is for a check or a trial on a machine that need not have the secrets.
+func namesAsSecrets(name string, _ command.Secret) (string, error) { return name, nil }
 
 // readSecrets returns the secrets of --secret-file and --secret-env. An error does not repeat an argument,
 // which may be the secret itself by mistake.
-func readSecrets(env command.Environ, files, variables []string) (recordjson.Secrets, error) {
+func readSecrets(read secretReader, files, variables []string) (recordjson.Secrets, error) {
 	secrets := recordjson.Secrets{}
-	for i, argument := range append(files, variables...) {
+	for i, argument := range slices.Concat(files, variables) {
 		parts := secretArgument.FindStringSubmatch(argument)
 		if parts == nil {
 			return nil, command.Usagef("expected --secret-file NAME=FILE or --secret-env NAME=VARIABLE")
@@ -78,9 +73,9 @@ func readSecrets(env command.Environ, files, variables []string) (recordjson.Sec
 		if i < len(files) {
 			secret = command.Secret{File: source}
 		}
-		text, err := secret.Read(env)
+		text, err := read(name, secret)
 		if err != nil {
-			return nil, command.Usagef("the secret %s: %v", name, err)
+			return nil, command.BlameFlag("secret-file", command.Usagef("the secret %s: %v", name, err))
 		}
 		secrets[name] = []byte(text)
 	}

@@ -14,18 +14,20 @@ import (
 	"github.com/moldau/moldau/internal/cli/command"
 	"github.com/moldau/moldau/internal/client/queue/worker"
 	"github.com/moldau/moldau/internal/client/recordjson"
+	"github.com/moldau/moldau/internal/config"
 	"github.com/moldau/moldau/internal/kit/units"
 )
 
 // endpointFlags say which request is sent for a record. Their errors repeat no value, which may be a secret.
 type endpointFlags struct {
-	address, addressVariable string
-	headers, headerVariables []string
-	oauth                    command.Secret
-	method, onDelete         string
-	idempotencyKey           string
-	doneStatuses             []int
-	rate                     requestRate
+	address, addressVariable     string
+	headers                      []string
+	headerFiles, headerVariables []string
+	oauth                        command.Secret
+	method, onDelete             string
+	idempotencyKey               string
+	doneStatuses                 []int
+	rate                         requestRate
 }
 
 func (f *endpointFlags) add(set *pflag.FlagSet) {
@@ -36,12 +38,16 @@ func (f *endpointFlags) add(set *pflag.FlagSet) {
 	set.Var(command.NewEnumFlag(&f.onDelete, "", "POST", "PUT", "PATCH", "DELETE", worker.SkipDeletions), "on-delete",
 		"method for a tombstone (default: DELETE for PUT or PATCH to a URL with such a part, or else the same)")
 	set.StringArrayVarP(&f.headers, "header", "H", nil, "'Name: value', or @FILE with such lines (repeatable)")
-	set.StringArrayVar(&f.headerVariables, "header-env", nil, "environment variable with such lines (repeatable)")
+	set.StringArrayVar(&f.headerFiles, "header-file", nil, "NAME=FILE with the value of a header, or FILE with lines")
+	set.StringArrayVar(&f.headerVariables, "header-env", nil, "the same for an environment variable")
 	f.oauth.AddFlags(set, "oauth", "the lines token_url=, client_id= and client_secret= of an OAuth 2 client")
 	set.StringVar(&f.idempotencyKey, "idempotency-key", "",
 		"expression for the header Idempotency-Key (default: the position of the record)")
 	set.IntSliceVar(&f.doneStatuses, "done-status", nil, "statuses besides 2xx that accept a record, such as 409")
 	set.Var(&f.rate, "rate", "most requests of all workers of the queue together, such as 100/m or 5/s")
+	command.MarkTakesFile(set, "post")
+	command.MarkField(set, "url", "post", "post-env")
+	command.MarkField(set, "headers", "header", "header-file", "header-env")
 }
 
 func (f *endpointFlags) hasAddress() bool { return f.address != "" || f.addressVariable != "" }
@@ -105,7 +111,7 @@ func (f *endpointFlags) parse(env command.Environ) (*worker.Endpoint, error) {
 	}
 	switch {
 	case err != nil:
-		return nil, command.Usagef("--oauth-file or --oauth-env: %v", err)
+		return nil, command.BlameFlag("oauth-file", command.Usagef("the OAuth client: %v", err))
 	case e.Header.Get("Authorization") != "":
 		return nil, command.Usagef("--header has Authorization, which the token of OAuth would replace")
 	}
@@ -126,13 +132,31 @@ func (f *endpointFlags) parseWithoutLogin(env command.Environ) (*worker.Endpoint
 
 var headerLine = regexp.MustCompile(`^([\w.-]+):[ \t]*([^\x00-\x1f\x7f]*)$`)
 
+var namedHeaderSource = regexp.MustCompile(`^([\w-]+)=(.+)$`)
+
+// readHeaderSource returns the lines for an argument of --header-file or --header-env.
+func readHeaderSource(env command.Environ, argument string, isFile bool) (string, error) {
+	prefix := ""
+	if parts := namedHeaderSource.FindStringSubmatch(argument); parts != nil {
+		prefix, argument = parts[1]+": ", parts[2]
+	}
+	source := command.Secret{Variable: argument}
+	if isFile {
+		source = command.Secret{File: argument}
+	}
+	text, err := source.Read(env)
+	return prefix + text, err
+}
+
 func (f *endpointFlags) readHeaders(env command.Environ) (_ http.Header, err error) {
 	header := http.Header{}
-	for i, text := range slices.Concat(f.headers, f.headerVariables) {
+	for i, text := range slices.Concat(f.headers, f.headerFiles, f.headerVariables) {
 		if i >= len(f.headers) {
-			text, err = command.Secret{Variable: text}.Read(env)
+			text, err = readHeaderSource(env, text, i < len(f.headers)+len(f.headerFiles))
 		} else if path, isFile := strings.CutPrefix(text, "@"); isFile {
-			text, err = command.Secret{File: path}.Read(env)
+			var content []byte
+			content, err = command.ReadLimited(path)
+			text = config.DecodeByteOrderMark(content)
 		}
 		if err != nil {
 			return nil, err

@@ -8,6 +8,7 @@ import (
 	"io"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -121,6 +122,7 @@ func (f *WorkFlags) Add(set *pflag.FlagSet) {
 	set.DurationVar(&f.options.Grace, "grace", 25*time.Second,
 		"time that running commands have to finish after a signal")
 	set.StringSliceVar(&f.options.Topics, "topic", nil, "topics to consume (default: those of the queue)")
+	command.MarkField(set, "timeout", "command-timeout")
 }
 
 func (f *WorkFlags) hasEndpointFlag() (isFound bool) {
@@ -205,14 +207,7 @@ func work(ctx context.Context, c *command.CLI, options worker.Options) (err erro
 	if c.Output == "json" {
 		options.Stdout = c.Stderr // standard output has only the result
 	}
-	options.Connect = func(ctx context.Context, warnings io.Writer, opts ...kgo.Opt) (*kgo.Client, error) {
-		// The hook reports unreachable brokers on the writer that the worker has chosen.
-		cl, err := c.ConnectQuietly(ctx, append(opts, command.WarnOfUnreachableBrokers(warnings))...)
-		if err != nil {
-			return nil, err
-		}
-		return cl.Client, nil
-	}
+	options.Connect = connectWorker(c)
 	var result workResult
 	result.Result, err = worker.Run(ctx, options)
 	if err == nil {
@@ -238,6 +233,21 @@ func work(ctx context.Context, c *command.CLI, options worker.Options) (err erro
 	}
 	fmt.Fprintf(c.Stderr, "%s: %s\n", options.Queue, summary)
 	return err
+}
+
+// connectWorker returns a worker.Options.Connect. first precedes the options of each client.
+func connectWorker(
+	c *command.CLI, first ...kgo.Opt,
+) func(context.Context, io.Writer, ...kgo.Opt) (*kgo.Client, error) {
+	return func(ctx context.Context, warnings io.Writer, opts ...kgo.Opt) (*kgo.Client, error) {
+		// The hook reports unreachable brokers on the writer that the worker has chosen.
+		warner := command.WarnOfUnreachableBrokers(warnings)
+		cl, err := c.ConnectQuietly(ctx, slices.Concat(first, opts, []kgo.Opt{warner})...)
+		if err != nil {
+			return nil, err
+		}
+		return cl.Client, nil
+	}
 }
 
 type workResult struct {

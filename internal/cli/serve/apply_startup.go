@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/cli/command"
+	"github.com/moldau/moldau/internal/cli/pipeline"
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/client/apply"
 	"github.com/moldau/moldau/internal/client/schemas"
@@ -40,7 +41,7 @@ func LoadStartupFile(path, createTopics string, variables command.Environ) (*app
 	if path == "-" {
 		return nil, command.Usagef("%s must be a file or a directory, not standard input", config.ApplyFileKey)
 	}
-	sources := apply.Sources{Getenv: variables.Get, CreateTopics: createTopics}
+	sources := apply.Sources{Getenv: variables.Get, CreateTopics: createTopics, Workers: new(pipeline.File).Add}
 	if path != "" {
 		sources.Paths = []string{path}
 	}

@@ -93,7 +93,8 @@ broker's host:port for metrics), clusterId, dir, ready and readyMs.`,
 	cmd.Flags().IntVar(&o.port, "port", 9092,
 		"port of the first broker; 0 picks free ports, as does the default if it is in use")
 	cmd.Flags().StringVar(&o.dir, "dir", "", "data directory (default: a temporary directory that is removed on exit)")
-	cmd.Flags().StringVar(&o.apply, "apply", "", applyFlagUsage)
+	cmd.Flags().StringVar(&o.apply, "apply", "",
+		"apply this file or directory at startup, and run its workers as 'moldau run' does")
 	cmd.Flags().StringVar(&o.mirror, "mirror", "",
 		"copy topics and groups from this cluster: HOST:PORT, or a Kafka client properties file")
 	cmd.Flags().StringArrayVar(&o.mirrorTopics, "mirror-topics", []string{".*"},
@@ -143,8 +144,13 @@ func runDev(ctx context.Context, c *command.CLI, o devOptions) (err error) {
 		fmt.Fprintln(c.Stderr, "moldau:", unreachableInContainer)
 	}
 	command.TuneGC(ctx, c, gcPercent)
+	workers, err := prepareDevPipeline(c, startupFile, listeners.brokers[0].Addr().String())
+	if err != nil {
+		return err
+	}
+	defer workers.close()
 	wasReady := false
-	err = runBrokers(ctx, options, func(ctx context.Context, brokers []*broker.Broker) error {
+	err = runBrokers(workers.delayEnd(ctx), options, func(ctx context.Context, brokers []*broker.Broker) error {
 		if err := mirrorToDevCluster(ctx, c, o, brokers[0]); err != nil {
 			return err
 		}
@@ -160,7 +166,7 @@ func runDev(ctx context.Context, c *command.CLI, o devOptions) (err error) {
 		if wasReady {
 			printDevReady(c, brokers, o.dir, o.isTemporary)
 		}
-		return nil
+		return workers.run(ctx)
 	})
 	if err == nil && !wasReady && errors.Is(context.Cause(ctx), errStdinClosed) {
 		return errors.New("standard input was closed before the cluster was ready; --until-stdin-closes needs a pipe")

@@ -85,6 +85,9 @@ type ConnectorStatus struct {
 	Expressions       string `json:"expressions,omitempty"`
 	ExpressionsDigest string `json:"expressionsDigest,omitempty"`
 
+	// Outputs are the topics of this cluster that a pipe is known to write.
+	Outputs []string `json:"outputs,omitempty"`
+
 	Position         string           `json:"position,omitempty"`         // a source's committed LSN
 	RetainedWALBytes *int64           `json:"retainedWalBytes,omitempty"` // by a source's slot
 	Tables           []ConnectorTable `json:"tables,omitempty"`
@@ -92,6 +95,9 @@ type ConnectorStatus struct {
 	// Copies is the number of processes that run the connector, of which one is active, or nil if
 	// it is unknown.
 	Copies *int64 `json:"copies,omitempty"`
+	// Revisions has the hash of the whole expressions of each copy. It is not in the status topic, whose readers
+	// could use it to guess their strings, but at the end of the client IDs in the group of the copies.
+	Revisions []string `json:"-"`
 }
 
 // ConnectorTable is the status of one table and its topic.
@@ -130,6 +136,21 @@ func (s ConnectorStatus) IsWorking() bool {
 	return (s.State == ConnectorRunning || s.State == ConnectorCopying) && s.StoppedTables() == 0
 }
 
+// Lag returns the sum of the tables' lags, or nil if one is unknown or there is none.
+func (s ConnectorStatus) Lag() *int64 {
+	var sum int64
+	for _, table := range s.Tables {
+		if table.Lag == nil {
+			return nil
+		}
+		sum += *table.Lag
+	}
+	if len(s.Tables) == 0 {
+		return nil
+	}
+	return &sum
+}
+
 // StoppedTables returns the number of tables that an error has stopped.
 func (s ConnectorStatus) StoppedTables() (n int) {
 	for _, table := range s.Tables {
@@ -165,8 +186,8 @@ func (cl *Client) ListConnectors(
 	slices.SortFunc(connectors, func(a, b ConnectorStatus) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Kind, b.Kind))
 	})
-	copies := ReadEach(connectors, func(s ConnectorStatus) *int64 {
-		return cl.countMembers(ctx, system.CopiesGroup(s.Kind, s.Name))
+	copies := ReadEach(connectors, func(s ConnectorStatus) []string {
+		return cl.listClientIDs(ctx, system.CopiesGroup(s.Kind, s.Name))
 	})
 	for i := range connectors {
 		s := &connectors[i]
@@ -174,7 +195,7 @@ func (cl *Client) ListConnectors(
 		if !hasEnded && now.Sub(s.Time) > connectorSilenceMax {
 			s.State = ConnectorDown
 		}
-		s.Copies = copies[i]
+		s.setCopies(copies[i])
 		s.forgetOldFigures()
 	}
 	return connectors, nil
@@ -200,14 +221,33 @@ func (s *ConnectorStatus) forgetOldFigures() {
 	}
 }
 
-// countMembers returns nil if the group cannot be described, as without the permission.
-func (cl *Client) countMembers(ctx context.Context, group string) *int64 {
+// RevisionSeparator precedes the revision in the client ID of a copy.
+const RevisionSeparator = "@"
+
+func (s *ConnectorStatus) setCopies(clientIDs []string) {
+	s.Copies = nil
+	if clientIDs != nil {
+		s.Copies = new(int64(len(clientIDs)))
+	}
+	for _, id := range clientIDs {
+		if _, revision, hasRevision := strings.Cut(id, RevisionSeparator); hasRevision {
+			s.Revisions = append(s.Revisions, revision)
+		}
+	}
+}
+
+// listClientIDs returns nil only if the group cannot be described, as without the permission.
+func (cl *Client) listClientIDs(ctx context.Context, group string) []string {
 	described, err := cl.Kadm.DescribeGroups(ctx, group)
 	err = cmp.Or(err, described.Error())
 	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
 		return nil
 	}
-	return new(int64(len(described[group].Members)))
+	ids := []string{}
+	for _, member := range described[group].Members {
+		ids = append(ids, member.ClientID)
+	}
+	return ids
 }
 
 func (cl *Client) readConnectorReports(ctx context.Context, topic string) (map[string]ConnectorStatus, error) {

@@ -23,7 +23,12 @@ import (
 // keys, parseField gives nil for an absent or invalid field, and orZero turns that into the zero
 // value.
 func (d *decoder) decodeDocument(root *yaml.Node) {
-	o := d.object(field{at: d.at(root), name: "the file", value: root}, append(Sections(), "clusterId")...)
+	known := slices.Concat(Sections(), []string{"clusterId", RunSection}, WorkerSections())
+	o := d.object(field{at: d.at(root), name: "the file", value: root}, known...)
+	d.decodeWorkers(o)
+	if d.sources.OnlyWorkers {
+		return
+	}
 	m := d.manifest
 	for _, section := range o.fields {
 		// A kind of resource may be pruned only if some file has its section.

@@ -27,6 +27,11 @@ type Sources struct {
 	// CreateTopics is the value of KAFKA_CREATE_TOPICS, which some container images of Kafka have:
 	// "name:partitions:replicas[:cleanup.policy],…". Such topics are created, but never changed.
 	CreateTopics string
+
+	// Workers checks a declaration without reading its secrets. Its error joins results of Declaration.Mistake.
+	Workers func(*Declaration) (Needs, error)
+	// OnlyWorkers skips the other sections, whose passwords and schemas the process of the workers need not have.
+	OnlyWorkers bool
 }
 
 // Load reads the declarations into a Manifest and checks them, as far as that needs no cluster. The
@@ -34,7 +39,7 @@ type Sources struct {
 func Load(sources Sources) (*Manifest, error) {
 	d := &decoder{
 		sources:  sources,
-		manifest: &Manifest{sections: map[string]bool{}},
+		manifest: &Manifest{sections: map[string]bool{}, runUsers: map[string]string{}},
 		declared: map[string]position{},
 	}
 	for _, path := range sources.Paths {
@@ -194,7 +199,7 @@ func (d *decoder) decodeFile(name, dir string, content []byte) {
 
 // passwordAsAlias matches a password in the file that starts with *. The parser would quote it as the name of
 // an unknown anchor.
-var passwordAsAlias = regexp.MustCompile(`password["']?\s*:\s*\*`)
+var passwordAsAlias = regexp.MustCompile(`(password|secret|dsn)["']?\s*:\s*\*`)
 
 // addSyntaxError takes the line from the parser's message, "yaml: line 3: …".
 func (d *decoder) addSyntaxError(err error, content []byte) {

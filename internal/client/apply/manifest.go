@@ -1,5 +1,5 @@
 // Package apply makes a cluster match YAML files that declare topics, configs, queues, users, ACLs,
-// quotas and schemas, and exports a cluster as such a file.
+// quotas, schemas and the workers of a pipeline, and exports a cluster as such a file.
 //
 // There are three stages. [Load] reads the files into a [Manifest]. [NewPlan] compares that with the
 // cluster, and has the brokers validate each difference. [Plan.Apply] makes the changes. The first two
@@ -30,6 +30,8 @@ type Manifest struct {
 	acls           []declaredACL
 	quotas         []quota
 	subjects       []subject
+	workers        []worker
+	runUsers       map[string]string // by file
 
 	// sections holds the names of the sections that some file has, even if they are empty.
 	sections map[string]bool
@@ -70,7 +72,8 @@ type topic struct {
 	partitions        int32 // 0: not declared
 	replicationFactor int16 // 0: not declared
 	configs           []setting
-	ignoreExisting    bool // a topic that exists is left as it is
+	derivedKeys       []string // the configs that it has got for a worker, and keeps
+	ignoreExisting    bool     // a topic that exists is left as it is
 }
 
 // declaredQueue is a share group together with its topic and its dead-letter topic.
@@ -96,6 +99,7 @@ type user struct {
 type declaredACL struct {
 	at position
 	access.ACL
+	isDerived bool // a worker needs it, if the cluster has ACLs
 }
 
 type quota struct {

@@ -131,6 +131,10 @@ func (p *Plan) NeedsConfirmation() bool {
 type planner struct {
 	*Plan
 	mistakes mistakes
+	// manifest has what the workers need, besides that of the Plan.
+	manifest *Manifest
+	// workerTopics matches the topics that workers use.
+	workerTopics Patterns
 
 	topics     map[string]*existingTopic // the cluster's topics, by name
 	endOffsets admin.Offsets             // of all partitions; nil until hasRecords needs them
@@ -142,7 +146,7 @@ type planner struct {
 // declaration that cannot be applied, or says why the cluster could not be read.
 func NewPlan(ctx context.Context, cluster Cluster, manifest *Manifest, options Options) (*Plan, error) {
 	plan := &Plan{Changes: []*Change{}, Notes: []string{}, cluster: cluster, manifest: manifest, options: options}
-	p := &planner{Plan: plan, overrides: map[string][]string{}}
+	p := &planner{Plan: plan, manifest: new(*manifest), overrides: map[string][]string{}}
 	var err error
 	if p.ClusterID, p.topics, err = cluster.readTopics(ctx); err != nil {
 		return nil, err
@@ -155,6 +159,7 @@ func NewPlan(ctx context.Context, cluster Cluster, manifest *Manifest, options O
 	// This is also the order of the changes. Data is deleted after all else that concerns it has
 	// succeeded, and the caller's access changes last.
 	for _, planPart := range []func(context.Context) error{
+		p.deriveFromWorkers,
 		p.planTopics,
 		// A queue is a share group (KIP-932) with its topic and its dead-letter topic.
 		p.planQueues,
@@ -169,6 +174,7 @@ func NewPlan(ctx context.Context, cluster Cluster, manifest *Manifest, options O
 			return nil, err
 		}
 	}
+	p.noteChangedExpressions(ctx)
 	// These add notes about names that look misspelled, and about retentions that seem to lack a
 	// unit.
 	p.noteTypos()

@@ -62,7 +62,7 @@ func (a *accessPlanner) readACLs(ctx context.Context) error {
 	if err != nil && a.enforcesACLs {
 		return fmt.Errorf("list the ACLs: %w", err)
 	}
-	if !a.enforcesACLs && len(a.manifest.acls) > 0 {
+	if !a.enforcesACLs && len(a.manifest.acls) > 0 && !a.manifest.acls[0].isDerived { // those come last
 		// The declared ACLs cannot be created, because the cluster has no authorizer.
 		a.reportUnsatisfiable(a.manifest.acls[0].at, err)
 	}
@@ -85,9 +85,12 @@ func (c Cluster) checkMayAlter(ctx context.Context) error {
 func (a *accessPlanner) planACLCreations() {
 	isPresent := map[access.ACL]bool{}
 	// before has the existing ACLs of the cluster resource, which decide who may change ACLs.
-	var before access.Index
+	var before, existing access.Index
 	for _, acl := range a.acls {
 		isPresent[acl] = true
+		if a.policy.AllowIfNoACL && canDeclare(acl) {
+			existing = existing.Add(acl)
+		}
 		if acl.Resource == access.Cluster {
 			before = before.Add(acl)
 		}
@@ -101,9 +104,16 @@ func (a *accessPlanner) planACLCreations() {
 		if err := a.policy.CheckCreation(declared.ACL); err != nil {
 			a.mistakes.add(declared.at, err)
 		}
+		c := &Change{Action: Create, Kind: "acl", Name: declared.String(), at: declared.at}
+		if declared.isDerived && a.policy.AllowIfNoACL && !hasACLFor(&existing, declared.ACL) {
+			const text = "with allow.everyone.if.no.acl.found, others then lose their access to its resource"
+			if !a.acceptRisk(c, Risk{Text: text}) {
+				continue
+			}
+		}
 		isPresent[declared.ACL] = true
 		created = append(created, declared.ACL)
-		changes = append(changes, &Change{Action: Create, Kind: "acl", Name: declared.String(), at: declared.at})
+		changes = append(changes, c)
 	}
 	isForGroup := func(acl access.ACL) bool { return acl.IsForGroup() }
 	if a.isPolicyKnown && !a.policy.UsesGroups && slices.ContainsFunc(created, isForGroup) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 
@@ -107,6 +108,7 @@ func describeUpdate(s setting, current describedConfigs) string {
 
 func (p *planner) compareTopicConfigs(ctx context.Context, t topic, current describedConfigs) configUpdate {
 	c := &Change{Action: Update, Kind: "topic", Name: t.name, at: t.at}
+	maps.DeleteFunc(current.own, func(key, _ string) bool { return slices.Contains(t.derivedKeys, key) })
 	update := p.compareConfigs(c, topicResource(t.name), t.configs, current, func(key string, value *string) *Risk {
 		old, _ := current.effective(key)
 		if !admin.LosesData(key, old, value) || !p.hasRecords(ctx, t.name) {

@@ -67,7 +67,9 @@ func (p *planner) undeclaredTopics() []string {
 		isDeclared[q.topic.name] = true
 		isDeclared[q.deadLetterTopic()] = true
 	}
-	return slices.DeleteFunc(sortedKeys(p.topics), func(name string) bool { return isDeclared[name] })
+	return slices.DeleteFunc(sortedKeys(p.topics), func(name string) bool {
+		return isDeclared[name] || p.workerTopics.match(name)
+	})
 }
 
 // planTopicDeletions prunes only the user's topics, and only if their names suggest no other owner.

@@ -94,6 +94,22 @@ func HasReadyRecords(ctx context.Context, cl *admin.Client, queue string, topics
 	return hasReady, nil
 }
 
+// CountUnfinished returns the records of a topic that a queue has neither delivered nor given up. It has the
+// conditions of HasReadyRecords.
+func CountUnfinished(ctx context.Context, cl *admin.Client, queue, topic string) (n int64, err error) {
+	details, err := cl.TopicDetails(ctx, topic)
+	if err != nil {
+		return 0, err
+	}
+	for _, p := range describeQueueTopic(ctx, cl, Queue{Name: queue}, details[topic], time.Now()) {
+		if p.Backlog == nil {
+			return 0, fmt.Errorf("partition %d of %s: %s", p.Partition, p.Topic, p.Error)
+		}
+		n += p.Unfinished()
+	}
+	return n, nil
+}
+
 // AttemptLimit returns how often a queue delivers a record, or 0 if it never gives one up. It needs
 // DESCRIBE_CONFIGS on the group.
 func AttemptLimit(ctx context.Context, cl *admin.Client, queue string) (int64, error) {

@@ -89,6 +89,15 @@ func WithoutStrings(expression string) string {
 	return query.String()
 }
 
+// Normalize returns an expression without its layout and its comments. It returns "" for an invalid one.
+func Normalize(expression string) string {
+	query, err := gojq.Parse(expression)
+	if err != nil {
+		return ""
+	}
+	return query.String()
+}
+
 // hiddenError has the text of its cause, without data.
 type hiddenError struct {
 	text  string

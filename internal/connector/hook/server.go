@@ -61,6 +61,9 @@ func Listen(address string, certificate *Certificate, log *slog.Logger) (*Server
 	return s, nil
 }
 
+// Close closes the port. It is needed only if Serve is not called.
+func (s *Server) Close() { _ = s.listener.Close() } // it may be closed already
+
 // Route adds or replaces the hook of a name.
 func (s *Server) Route(name string, hook http.Handler) { s.hooks.Store(name, hook) }
 

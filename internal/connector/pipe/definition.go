@@ -86,7 +86,7 @@ func (p *Pipe) currentDefinition(ctx context.Context, cl *admin.Client) (definit
 		Context:      o.TargetName,
 		Destinations: o.Destinations,
 		IsTable:      o.Mode == Table,
-		Expressions:  digestOf(o.Expressions),
+		Expressions:  p.runner.Expressions.Digest(),
 		From:         o.FromText,
 		Until:        o.UntilText,
 		TopicIDs:     map[string]string{},
@@ -148,7 +148,7 @@ func (p *Pipe) logChanges(stored, current definition) {
 	case hasChanged && current.Expressions == "":
 		p.runner.Log.Warn("the pipe had expressions in its last run, and now copies each record as it is")
 	case hasChanged:
-		p.runner.Log.Info("the expressions have changed since the last run", "expressions", p.options.Expressions)
+		p.runner.Log.Info("the expressions have changed since the last run", "expressions", p.runner.Expressions.Text)
 	}
 }
 

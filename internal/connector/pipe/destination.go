@@ -50,7 +50,7 @@ type destination struct {
 
 // destinations describes the topics of one cluster when they are needed.
 type destinations struct {
-	client  *admin.Client
+	client  *admin.Client      // nil in a Trial
 	schemas recordjson.Schemas // nil if the topics take records as they are
 	// template has the settings of each encoder.
 	template recordjson.MappedEncoder
@@ -82,6 +82,11 @@ func (ds *destinations) get(ctx context.Context, topic string, now time.Time) (*
 func (ds *destinations) describe(ctx context.Context, topic string, earlier *destination) (*destination, error) {
 	if ident.CheckTopicName(topic) != nil { // the name may be a record's data, so the error does not show it
 		return &destination{absence: errInvalidTopic}, nil
+	}
+	if ds.client == nil {
+		d := &destination{partitions: 1, takesLargeRecords: ds.takesLargeRecords}
+		d.encoder.Topic = topic
+		return d, nil
 	}
 	details, err := ds.client.TopicDetails(kadm.WithAuthorizedOps(ctx), topic)
 	existed := earlier != nil && earlier.absence == nil

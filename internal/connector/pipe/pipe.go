@@ -31,8 +31,6 @@ type Options struct {
 	To string
 	// Destination describes where the records go, for the status.
 	Destination string
-	// Expressions describes Mapping for the status, without anything secret.
-	Expressions string
 
 	Mode Mode // may be empty
 	// Keys has the changes of Mapping to the key, and Destinations lists the topics that it chooses, if it
@@ -97,6 +95,7 @@ func New(runner *connector.Runner, options Options) *Pipe {
 
 // Run works until ctx ends or all copies have reached Until, or returns an error that needs an operator.
 func (p *Pipe) Run(ctx context.Context) error {
+	p.isRetry = p.runner.IsRestart
 	inspector := &inspector{pipe: p}
 	defer inspector.close()
 	return p.runner.RunShared(ctx, p.work, inspector.inspect)

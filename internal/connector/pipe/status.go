@@ -2,8 +2,6 @@ package pipe
 
 import (
 	"context"
-	"crypto/sha256"
-	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -132,19 +130,7 @@ func (in *inspector) inspect(ctx context.Context) {
 	lags, _ := in.measureLags(measuring) // the status shows an unknown lag, and the session has the error
 	in.pipe.counts.setLags(lags)
 	tables := in.pipe.tables()
-	in.pipe.runner.Report(func(s *admin.ConnectorStatus) {
-		s.Tables = tables
-		s.Expressions = in.pipe.options.Expressions
-		s.ExpressionsDigest = digestOf(s.Expressions)
-	})
-}
-
-// digestOf gets a text without strings, because a short secret could be found from its hash.
-func digestOf(expressions string) string {
-	if expressions == "" {
-		return ""
-	}
-	return fmt.Sprintf("%.6x", sha256.Sum256([]byte(expressions)))
+	in.pipe.runner.Report(func(s *admin.ConnectorStatus) { s.Tables = tables })
 }
 
 func (in *inspector) measureLags(ctx context.Context) (_ map[string]int64, err error) {

@@ -62,13 +62,20 @@ func sessionSettings() map[string]string {
 // atomically: like a wrong password, a missing or incomplete file ends the connector.
 type Database struct {
 	dsnFile string
+	dsn     string // if there is no file
 	address string
 }
 
 // OpenDatabase checks that the file holds a connection URL or keyword/value string of libpq. It does
 // not connect.
 func OpenDatabase(dsnFile string) (*Database, error) {
-	d := &Database{dsnFile: dsnFile}
+	return open(&Database{dsnFile: dsnFile})
+}
+
+// OpenDatabaseAt is OpenDatabase for a connection string that does not change.
+func OpenDatabaseAt(dsn string) (*Database, error) { return open(&Database{dsn: dsn}) }
+
+func open(d *Database) (*Database, error) {
 	config, err := d.readConfig()
 	if err != nil {
 		return nil, err
@@ -83,15 +90,19 @@ func (d *Database) String() string { return d.address }
 func (d *Database) readConfig() (*pgx.ConnConfig, error) {
 	const hint = "write one line like postgres://user:password@host:5432/database, with special characters " +
 		"percent-encoded, and check the files that it names"
-	text, err := os.ReadFile(d.dsnFile)
-	if err != nil {
-		return nil, connector.Stopf(hint, "cannot read the DSN file: %v", withoutPath(err))
+	dsn, origin := d.dsn, "variable"
+	if d.dsnFile != "" {
+		text, err := os.ReadFile(d.dsnFile)
+		if err != nil {
+			return nil, connector.Stopf(hint, "cannot read the DSN file: %v", withoutPath(err))
+		}
+		dsn, origin = string(text), "file "+d.dsnFile
 	}
-	dsn := strings.TrimSpace(string(text))
+	dsn = strings.TrimSpace(dsn)
 	config, err := pgx.ParseConfig(dsn)
 	// The parser's error is dropped, because it can quote a part of a malformed password.
 	if err != nil || dsn == "" || hasUnescapedPassword(dsn) || hasMalformedSetting(config) {
-		return nil, connector.Stopf(hint, "the DSN file %s holds no valid connection string", d.dsnFile)
+		return nil, connector.Stopf(hint, "the DSN %s holds no valid connection string", origin)
 	}
 	if config.ConnectTimeout == 0 {
 		config.ConnectTimeout = connectTimeout

@@ -37,9 +37,10 @@ func TestDocuments(t *testing.T) {
 		sh.mustRun(mountEmptyDisk)
 		follow(t, sh, parseSteps(t, readFile(t, root, "docs/operate/undo/undelete.md")))
 	})
-	t.Run("from a file to a URL", func(t *testing.T) {
+	t.Run("pipeline", func(t *testing.T) {
 		sh := startShell(t, root, environment)
-		sh.mustRun(`go install ./cmd/moldau && export PATH="$GOBIN:$PATH" MOLDAU_LOG_DIRS=~/pipeline-data && cd`)
+		sh.mustRun(`go install ./cmd/moldau && export PATH="$GOBIN:$PATH" && cd`)
+		sh.mustRun(startPostgres)
 		follow(t, sh, parseSteps(t, readFile(t, root, "docs/develop/records/pipeline.md")))
 	})
 	t.Run("everyday changes", func(t *testing.T) {
@@ -53,6 +54,11 @@ func TestDocuments(t *testing.T) {
 // mountEmptyDisk gives the broker a file system of its own. On a disk with less than a fifth free, as
 // the machine's may be, it would keep no deleted records.
 const mountEmptyDisk = `mkdir "$MOLDAU_LOG_DIRS" && mount -t tmpfs -o size=2g tmpfs "$MOLDAU_LOG_DIRS"`
+
+// startPostgres runs Debian's server as a user other than root, which it refuses.
+const startPostgres = `programs=$(ls -d /usr/lib/postgresql/*/bin | tail -n 1) && nobody='unshare --map-user=65534 --map-group=65534'
+$nobody $programs/initdb --username=postgres --auth=trust --no-sync --encoding=UTF8 --no-locale ~/postgres
+$nobody $programs/pg_ctl start -D ~/postgres -l ~/postgres.log -o '-c wal_level=logical -c fsync=off -c unix_socket_directories='`
 
 // section returns the text below a second-level heading.
 func section(markdown, heading string) string {

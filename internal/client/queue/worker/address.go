@@ -19,6 +19,7 @@ const urlBytesMax = 4 << 10
 type Address struct {
 	template *recordjson.Template
 	host     string
+	hasLogin bool
 	fixed    *url.URL // nil if there are such parts
 }
 
@@ -36,15 +37,18 @@ func ParseAddress(text string) (*Address, error) {
 	case err != nil || u.Hostname() == "" || (u.Scheme != "http" && u.Scheme != "https"):
 		return nil, errors.New("expected a URL such as https://host/path")
 	case template.IsEmpty():
-		return &Address{template: template, host: u.Host, fixed: u}, nil
+		return &Address{template: template, host: u.Host, hasLogin: u.User != nil, fixed: u}, nil
 	case !completeHost.MatchString(template.Literals[0]) || u.Fragment != "":
 		return nil, errors.New("an expression can be only in the path or the query of the URL")
 	}
-	return &Address{template: template, host: u.Host}, nil
+	return &Address{template: template, host: u.Host, hasLogin: u.User != nil}, nil
 }
 
 // Host returns the host, with its port if it has one.
 func (a *Address) Host() string { return a.host }
+
+// HasLogin reports whether the URL has a user's name or password.
+func (a *Address) HasLogin() bool { return a.hasLogin }
 
 // Expressions returns those in the URL.
 func (a *Address) Expressions() []string { return a.template.Sources }

@@ -44,6 +44,17 @@ func tableConfigs() map[string]*string {
 	return configs
 }
 
+const maxLagKey = "max.compaction.lag.ms"
+
+// TopicConfigs returns those with which a source creates the topic of a table. maxLag may be 0.
+func TopicConfigs(maxLag time.Duration) map[string]*string {
+	configs := tableConfigs()
+	if maxLag != 0 {
+		configs[maxLagKey] = new(strconv.FormatInt(maxLag.Milliseconds(), 10))
+	}
+	return configs
+}
+
 // cluster creates, describes and reads topics.
 type cluster struct {
 	client *kgo.Client
@@ -205,12 +216,9 @@ func (c *cluster) ensureTableTopics(
 	if len(names) == 0 {
 		return nil, nil
 	}
-	const key = "max.compaction.lag.ms"
+	const key = maxLagKey
 	value := strconv.FormatInt(maxLag.Milliseconds(), 10)
-	configs := tableConfigs()
-	if maxLag != 0 {
-		configs[key] = &value
-	}
+	configs := TopicConfigs(maxLag)
 	topics := map[string]*topicInfo{}
 	for some := range slices.Chunk(names, topicsPerRequest) {
 		ensured, err := c.ensure(ctx, some, partitions, configs)

@@ -14,17 +14,22 @@ var notInTopicName = regexp.MustCompile(`[^A-Za-z0-9._-]`)
 
 // topicOf gives two tables the same topic only if it falls back to a lossy name, or if one has kept
 // such a name. checkNewTopics rejects that.
-func (s *Source) topicOf(table TableName) string {
+func (s *Source) topicOf(table TableName) string { return TopicOf(s.Runner.Name, table) }
+
+// TopicOf returns the topic that a source gives a new table.
+func TopicOf(source string, table TableName) string {
 	const topicBytesMax = 249
-	topic := s.Runner.Name + "." + postgres.TopicPart(table.Schema) + "." + postgres.TopicPart(table.Table)
+	topic := source + "." + postgres.TopicPart(table.Schema) + "." + postgres.TopicPart(table.Table)
 	if len(topic) > topicBytesMax {
-		return s.lossyTopicOf(table)
+		return lossyTopicOf(source, table)
 	}
 	return topic
 }
 
-func (s *Source) lossyTopicOf(table TableName) string {
-	return s.Runner.Name + "." + notInTopicName.ReplaceAllString(table.String(), "_")
+func (s *Source) lossyTopicOf(table TableName) string { return lossyTopicOf(s.Runner.Name, table) }
+
+func lossyTopicOf(source string, table TableName) string {
+	return source + "." + notInTopicName.ReplaceAllString(table.String(), "_")
 }
 
 // chooseNames sets the topic of a table that is new or has been read from the position topic.
