@@ -14,18 +14,20 @@ import (
 type connectorRow struct {
 	admin.ConnectorStatus
 	System admin.ConnectorSystem `json:"system"`
+	Lag    *int64                `json:"lag,omitempty"`
 }
 
-// listConnectors returns the status of the PostgreSQL connectors, the Iceberg sinks and the pipes. If the
+// listConnectors returns the status of all connectors, including the workers of `moldau run`. If the
 // reports of only some systems can be read, it returns those.
 func listConnectors(s *session, r *http.Request) (any, error) {
 	rows := []connectorRow{}
 	var failure error
-	for _, system := range []admin.ConnectorSystem{admin.Postgres, admin.Iceberg, admin.Pipes} {
+	systems := []admin.ConnectorSystem{admin.Postgres, admin.Iceberg, admin.Hooks, admin.Pipes, admin.Deliveries}
+	for _, system := range systems {
 		connectors, err := s.admin.ListConnectors(r.Context(), system, time.Now())
 		failure = cmp.Or(failure, err)
 		for _, status := range connectors {
-			rows = append(rows, connectorRow{status, system})
+			rows = append(rows, connectorRow{status, system, status.Lag()})
 		}
 	}
 	switch {

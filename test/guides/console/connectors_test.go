@@ -44,8 +44,18 @@ func TestConnectors(t *testing.T) {
 		Database: "s3://acme/lake",
 		Time:     time.Now(),
 	})
+	report(admin.Pipes, admin.ConnectorStatus{
+		Kind:    admin.ConnectorPipe,
+		Name:    "mask",
+		State:   admin.ConnectorRunning,
+		Time:    time.Now(),
+		Outputs: []string{"masked"},
+		Tables:  []admin.ConnectorTable{{Table: "masked", Topic: "orders", Lag: new(int64(7))}},
+	})
+	report(admin.Deliveries, admin.ConnectorStatus{Kind: admin.ConnectorDelivery, Name: "crm", State: admin.ConnectorRunning, Time: time.Now()})
 	b.visitAll("", "connectors|the slot is gone")
-	b.see("shop PostgreSQL source stopped 0 –", "unknown 5 of about 9")
-	b.see("lake Iceberg sink stopped s3://acme/lake", "the catalog refuses the token")
+	b.see("shop PostgreSQL source stopped – orders 0 –", "unknown 5 of about 9")
+	b.see("mask pipe running 7 orders, masked", "crm delivery running")
+	b.see("lake Iceberg sink stopped – s3://acme/lake", "the catalog refuses the token")
 	b.inspect("connectors")
 }

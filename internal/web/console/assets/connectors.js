@@ -1,4 +1,4 @@
-// The PostgreSQL connectors, the Iceberg sinks and the pipes, from the reports that they write to a topic.
+// The PostgreSQL connectors, the Iceberg sinks, the hooks, the pipes and the deliveries, from the reports that they write to a topic.
 import { get } from './api.js';
 import { bytes, h, number, time, topicLink } from './dom.js';
 import { badge, notice, numeric, slot, table } from './widgets.js';
@@ -12,17 +12,29 @@ function rows(t) {
   return number(t.rows) + total + left;
 }
 
+const topicsOf = (c) => [...new Set([...(c.tables ?? []).map((t) => t.topic), ...(c.outputs ?? [])])];
+
+// A source may have thousands of topics, which the table below lists.
+function topicLinks(c) {
+  const shown = 4;
+  const topics = topicsOf(c);
+  const links = topics.slice(0, shown).flatMap((topic, i) => [i > 0 ? ', ' : '', topicLink(topic)]);
+  return h('span', ...links, topics.length > shown ? ` and ${number(topics.length - shown)} more` : '');
+}
+
 export function connectorsPage(page) {
   const errors = slot((failed) =>
     failed.map(({ subject, error, hint, tone = 'bad' }) => notice(tone, subject, h('p', error), hint && h('p', hint))),
   );
   const connectors = table({
     filter: 'Filter connectors',
-    none: ['No connectors', 'Start one with moldau pg source, moldau pg sink, moldau iceberg sink or moldau pipe.'],
+    none: ['No connectors', 'Start them with moldau run, or one with moldau pg, moldau iceberg, moldau hook or moldau pipe.'],
     columns: [
       { name: 'Connector', value: (c) => c.name },
       { name: 'Kind', value: (c) => c.kind },
       { name: 'State', value: (c) => c.state, cell: (c) => badge(c.state, tones[c.state]) },
+      numeric('Lag', (c) => c.lag),
+      { name: 'Topics', value: (c) => topicsOf(c).join(' '), cell: topicLinks },
       { name: 'Location', value: (c) => c.database },
       { name: 'Host', value: (c) => c.host },
       numeric('Copies', (c) => c.copies),
