@@ -22,6 +22,15 @@ x-node: &node
     interval: 10s
     timeout: 20s
 
+x-pipeline: &pipeline
+  build: ..
+  profiles: [pipeline]
+  entrypoint: [moldau]
+  environment:
+    MOLDAU_BOOTSTRAP: moldau-1:9092,moldau-2:9092,moldau-3:9092
+    GITHUB_SECRET: ${GITHUB_SECRET:-}
+  volumes: ["./pipeline.yaml:/etc/moldau/pipeline.yaml:ro"]
+
 services:
   moldau-1:
     <<: *node
@@ -50,6 +59,23 @@ services:
       MOLDAU_ADVERTISED_LISTENERS: INTERNAL://moldau-3:9092,HOST://localhost:39092
     ports: ["127.0.0.1:39092:9094", "127.0.0.1:39644:9644"]
     volumes: ["data-3:/var/lib/moldau"]
+
+  # With --profile pipeline, these apply and run pipeline.yaml. Its hook is at localhost:18090.
+  apply:
+    <<: *pipeline
+    command: [apply, -f, /etc/moldau/pipeline.yaml]
+    depends_on:
+      moldau-1: {condition: service_healthy}
+      moldau-2: {condition: service_healthy}
+      moldau-3: {condition: service_healthy}
+  pipeline:
+    <<: *pipeline
+    command: [run, /etc/moldau/pipeline.yaml]
+    depends_on:
+      apply: {condition: service_completed_successfully}
+    restart: unless-stopped
+    stop_grace_period: 45s
+    ports: ["127.0.0.1:18090:8090"]
 
 volumes:
   data-1:

@@ -8,3 +8,7 @@ scrape_configs:
   - job_name: moldau
     static_configs:
       - targets: [moldau-1:9644, moldau-2:9644, moldau-3:9644]
+  # The rules take a job whose name starts with "moldau" for brokers.
+  - job_name: pipeline
+    static_configs:
+      - targets: [pipeline:9645]

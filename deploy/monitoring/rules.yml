@@ -540,6 +540,15 @@ groups:
         annotations:
           summary: "The hook {{ $labels.connector }} refuses requests that seem to come from its sender"
           runbook: docs/operate/runbook.md#moldauhookrefusals
+      - alert: MoldauDeliveryStopped
+        expr: |
+          max by (connector) (max_over_time(moldau_delivery_active[7d]))
+          unless min by (connector) (moldau_delivery_running) == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The delivery {{ $labels.connector }} is not working"
+          runbook: docs/operate/runbook.md#moldaudeliverystopped
       - alert: MoldauQueueEndpointFailing
         # A worker that is only held to a rate still delivers.
         expr: |

@@ -66,10 +66,11 @@ schemaRegistry:
 rest:
   enabled: false
 
-# PostgreSQL and Iceberg connectors, each as a Deployment; see docs/develop/postgres/deployment.md.
+# Pipelines and connectors, each as a Deployment; see docs/develop/postgres/deployment.md.
 # - name: shop
-#   type: pg-source # or pg-sink, or iceberg-sink
+#   type: pg-source # or pg-sink, iceberg-sink or pipeline
 #   args: [--tables=public.*]
+#   file: "" # instead, for a pipeline: the text of the file that "moldau run" gets
 #   secretName: shop # with the key dsn for PostgreSQL, and password for username
 #   username: source # the SCRAM user, if security.secretName is set
 #   replicas: 1 # more stand by

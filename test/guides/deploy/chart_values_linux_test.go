@@ -48,6 +48,7 @@ func TestChartRejectsMistakes(t *testing.T) {
 
 		"connectors: [{name: a, type: pg-sink, args: []}]": "the key dsn",
 		"connectors: [{name: a, type: source, args: []}]":  "type",
+		"connectors: [{name: a, type: pipeline}]":          "must have file",
 
 		"{security: {secretName: a}, connectors: [{name: a, type: iceberg-sink, args: []}]}": "needs username",
 
@@ -127,6 +128,8 @@ func TestChartRendersValues(t *testing.T) {
 		{values: "config: {auto.create.topics.enable: false}", want: "auto.create.topics.enable=false"},
 		{values: "config: {moldau: {ready: {dns: {name: a}}}}", want: "dns.name=a", unwanted: "dns.name=moldau"},
 		{values: "connectors: [{name: a, type: iceberg-sink, args: [], replicas: 0}]", want: "\n  replicas: 0\n"},
+		{values: `connectors: [{name: a, type: pipeline, file: 'hooks: [{key: "\(.a)"}]'}]`, want: "targetPort: hooks"},
+		{values: `connectors: [{name: a, type: pipeline, file: 'pipes: [{to: "\(.a)"}]'}]`, want: `\"\\(.a)\"`, unwanted: "targetPort: hooks"},
 		{values: "voters: 3", want: "min.insync.replicas=2"},
 		{values: "config: {moldau.ready.dns.name: null}", unwanted: "moldau.ready.dns.name"},
 		{values: "config: {ssl.key.password: '${file:/a:b}'}", want: "ssl.key.password=${file:/a:b}"},

@@ -84,11 +84,19 @@ func TestCompose(t *testing.T) {
 		Services map[string]struct {
 			Environment map[string]string
 			Healthcheck struct{ Test []string }
+			Command     []string
 		}
 	}
 	compose := peers.Conda(t, "docker-compose", "docker-compose")
 	must(t, json.Unmarshal([]byte(run(t, compose, "-f", repositoryFile(t, "deploy/compose.yaml"),
-		"config", "--format", "json")), &project))
+		"--profile", "pipeline", "config", "--format", "json")), &project))
+	onHost := func(service string) string {
+		s := project.Services[service]
+		delete(project.Services, service)
+		command := strings.Replace(strings.Join(s.Command, " "), "/etc/moldau", repositoryFile(t, "deploy"), 1)
+		return "GITHUB_SECRET=a MOLDAU_BOOTSTRAP=" + s.Environment["MOLDAU_BOOTSTRAP"] + " moldau " + command
+	}
+	applyPipeline, runPipeline := onHost("apply"), onHost("pipeline")
 	args, etc := imageDefaults(t)
 	n := newNetwork(t, etc)
 	var hosts []*host
@@ -104,6 +112,8 @@ func TestCompose(t *testing.T) {
 		n.await("ip netns exec " + h.namespace + " " + strings.Join(project.Services[h.name].Healthcheck.Test[1:], " "))
 	}
 	n.await(writeAndRead("-b moldau-1:9092") + " && moldau cluster health -b moldau-1:9092")
+	status := "moldau run status -b moldau-1:9092 " + repositoryFile(t, "deploy/pipeline.yaml")
+	n.await(applyPipeline + " && { " + runPipeline + " & until " + status + "; do kill -0 $! || exit; sleep 0.2; done; kill $!; wait $!; }")
 	hosts[0].stop()
 	n.await(writeAndRead("-b moldau-2:9092"))
 }

@@ -95,7 +95,7 @@ func TestDashboardAndAlerts(t *testing.T) {
 	// mirror, and the tests of the connectors check their metrics.
 	for _, name := range regexp.MustCompile(`\b(kafka|moldau|go)_[a-z_]+`).FindAllString(readFile(t,
 		"deploy/monitoring/rules.yml"), -1) {
-		p.await(name, !regexp.MustCompile(`^moldau_(tls|pg|pipe|hook|queue_worker|iceberg|mirror)_`).MatchString(name))
+		p.await(name, !regexp.MustCompile(`^moldau_(tls|pg|pipe|hook|delivery|queue_worker|iceberg|mirror)_`).MatchString(name))
 	}
 	// these depend on the machine
 	const firing = `ALERTS{alertstate="firing", alertname!~"MoldauDiskFillingUp|MoldauProduceLatencyHigh"}`

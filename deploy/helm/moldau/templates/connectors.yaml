@@ -3,6 +3,13 @@
 {{- range .Values.connectors }}
 {{- $id := printf "%s-%s" .type (replace "_" "-" .name) }}
 {{- $isPostgres := hasPrefix "pg-" .type }}
+{{- $isPipeline := eq .type "pipeline" }}
+{{- if ne $isPipeline (hasKey . "file") }}
+{{- fail (printf "the connector %s must have file if, and only if, its type is pipeline" .name) }}
+{{- end }}
+{{- if not (or $isPipeline (hasKey . "args")) }}
+{{- fail (printf "the connector %s needs args" .name) }}
+{{- end }}
 {{- if hasKey $seen $id }}
 {{- fail (printf "connectors has the %s %s twice; for a standby, set replicas: 2" .type .name) }}
 {{- end }}
@@ -15,6 +22,24 @@
 {{- end }}
 {{- $selector := include "moldau.connectorSelector" $ | fromYaml }}
 {{- $_ = set $selector "moldau/connector" $id }}
+{{- if $isPipeline }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata: {{- include "moldau.metadata" (dict "root" $ "suffix" (print "-" $id)) | nindent 2 }}
+data:
+  pipeline.yaml: {{ quote .file }}
+{{- if regexMatch "(?m)^hooks:" .file }}
+---
+# An Ingress or a Gateway with TLS passes the webhooks to this Service.
+apiVersion: v1
+kind: Service
+metadata: {{- include "moldau.metadata" (dict "root" $ "suffix" (print "-" $id)) | nindent 2 }}
+spec:
+  selector: {{- toYaml $selector | nindent 4 }}
+  ports: [{name: hooks, port: 8090, targetPort: hooks}]
+{{- end }}
+{{- end }}
 ---
 # A new pod stands by until the old one has stopped, so an update needs no other strategy.
 apiVersion: apps/v1
@@ -28,8 +53,12 @@ spec:
   template:
     metadata:
       labels: {{- include "moldau.strings" (list $.Values.commonLabels $.Values.podLabels $selector) | nindent 8 }}
-      annotations: {{- include "moldau.strings" (list $.Values.commonAnnotations) | nindent 8 }}
+      {{- $version := $isPipeline | ternary (dict "moldau/file" (sha256sum (.file | default ""))) dict }}
+      annotations: {{- include "moldau.strings" (list $.Values.commonAnnotations $version) | nindent 8 }}
     spec:
+      {{- if $isPipeline }}
+      terminationGracePeriodSeconds: 45
+      {{- end }}
       {{- with .serviceAccountName }}
       serviceAccountName: {{ quote . }}
       {{- end }}
@@ -41,8 +70,15 @@ spec:
         - name: connector
           {{- include "moldau.container" $ | nindent 10 }}
           args:
+            {{- if $isPipeline }}
+            - run
+            - /etc/moldau/connector/pipeline.yaml
+            - --address=:8090
+            - --behind-proxy
+            {{- else }}
             {{- range append (splitList "-" .type) .name }}
             - {{ quote . }}
+            {{- end }}
             {{- end }}
             - --bootstrap-server={{ include "moldau.voterAddresses" $ | replace ":9093" ":9092" }}
             - --metrics-address=:9645
@@ -57,14 +93,24 @@ spec:
             {{- range .args }}
             - {{ quote . }}
             {{- end }}
+          {{- if $isPipeline }}
+          ports: [{name: metrics, containerPort: 9645}, {name: hooks, containerPort: 8090}]
+          readinessProbe: {httpGet: {path: /readyz, port: metrics}, periodSeconds: 2}
+          livenessProbe: {httpGet: {path: /healthz, port: metrics}, timeoutSeconds: 5}
+          {{- if semverCompare ">=1.30.0-0" $.Capabilities.KubeVersion.Version }}
+          # Proxies keep sending webhooks for a moment after the pod has left its Service.
+          lifecycle: {preStop: {sleep: {seconds: 5}}}
+          {{- end }}
+          {{- else }}
           ports: [{name: metrics, containerPort: 9645}]
+          {{- end }}
           env: {{- toYaml (.env | default list) | nindent 12 }}
           envFrom: {{- toYaml (.envFrom | default list) | nindent 12 }}
-          {{- $requests := dict "cpu" "100m" "memory" ($isPostgres | ternary "128Mi" "512Mi") }}
+          {{- $requests := dict "cpu" "100m" "memory" (eq .type "iceberg-sink" | ternary "512Mi" ($isPipeline | ternary "256Mi" "128Mi")) }}
           resources: {{- toYaml (.resources | default (dict "requests" $requests)) | nindent 12 }}
           volumeMounts:
             - {name: tmp, mountPath: /tmp}
-            {{- if .secretName }}
+            {{- if or .secretName $isPipeline }}
             - {name: connector, mountPath: /etc/moldau/connector, readOnly: true}
             {{- end }}
             {{- if $isSecure }}
@@ -73,9 +119,19 @@ spec:
             {{- with .extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
         - {name: tmp, emptyDir: {}}
-        {{- with .secretName }}
+        {{- if $isPipeline }}
+        # The keys of the Secret are files beside the pipeline's.
         - name: connector
-          secret: {secretName: {{ quote . }}, defaultMode: 288} # 0440
+          projected:
+            defaultMode: 288 # 0440
+            sources:
+              - configMap: {name: {{ printf "%s-%s" (include "moldau.name" $) $id | quote }}}
+              {{- with .secretName }}
+              - secret: {name: {{ quote . }}}
+              {{- end }}
+        {{- else if .secretName }}
+        - name: connector
+          secret: {secretName: {{ quote .secretName }}, defaultMode: 288} # 0440
         {{- end }}
         {{- with $.Values.security.secretName }}
         # Only the CA certificate, because the nodes' key is that of a super user.

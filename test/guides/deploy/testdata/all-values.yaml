@@ -57,6 +57,7 @@ extraInitContainers: [{name: my-init, image: busybox}]
 extraContainers: [{name: my-sidecar, image: busybox}]
 connectors:
   - {name: web_shop, type: pg-source, args: [--tables=my-tables, --partitions, 3], secretName: my-dsn, username: my-source}
+  - {name: shop, type: pipeline, file: "hooks: [{name: my-hook, to: a, verify: none}]\n", secretName: my-secrets, username: my-shop}
   - name: lake
     type: iceberg-sink
     args: [--topics=my-topics]

@@ -87,23 +87,26 @@ tests:
           - {labels: '{connector="exited"}', value: 1}
           - {labels: '{connector="fails"}', value: 1}
           - {labels: '{connector="rejects"}', value: 1}
-  - name: a hook has exited, one has a wrong secret, one lacks keys, and one works while a stranger guesses
+  - name: a hook has exited, one has a wrong secret, one lacks keys, and one works while a stranger guesses; a delivery has stopped
     interval: 1m
     input_series:
       - {series: 'moldau_hook_active{connector="exited"}', values: 1x2}
       - {series: 'moldau_hook_requests_total{connector="secret", outcome="refused"}', values: 0+1x20}
       - {series: 'moldau_hook_requests_total{connector="keys", outcome="invalid"}', values: 0+1x20}
+      - {series: 'moldau_delivery_active{connector="delivery"}', values: 0x20}
+      - {series: 'moldau_delivery_running{connector="delivery"}', values: 0x20}
       - {series: 'moldau_hook_active{connector="fine"}', values: 1x20}
       - {series: 'moldau_hook_running{connector="fine"}', values: 1x20}
       - {series: 'moldau_hook_requests_total{connector="fine", outcome="refused"}', values: 0+9x20}
       - {series: 'moldau_hook_requests_total{connector="fine", outcome="stored"}', values: 0+1x20}
     promql_expr_test:
-      - expr: count by (connector) (ALERTS{alertname=~"MoldauHook.*", alertstate="firing"})
+      - expr: count by (connector) (ALERTS{alertname=~"Moldau(Hook|Delivery).*", alertstate="firing"})
         eval_time: 20m
         exp_samples:
           - {labels: '{connector="exited"}', value: 1}
           - {labels: '{connector="secret"}', value: 1}
           - {labels: '{connector="keys"}', value: 1}
+          - {labels: '{connector="delivery"}', value: 1}
   - name: one heap stays near its limit, one has a burst, and one has no limit
     interval: 1m
     input_series:
