@@ -60,6 +60,9 @@ func (r *runner) poll() (*delivery, error) {
 }
 
 func (r *runner) fetchWait() time.Duration {
+	if len(r.sessions) == 1 && r.sessions[0].isOpen() { // no other broker waits for its turn
+		return fetchWaitMax
+	}
 	idleRunners := r.Concurrency - r.runningCommands()
 	return min(time.Duration(idleRunners)*fetchWaitPerIdleRunner, fetchWaitMax)
 }
