@@ -120,16 +120,18 @@ func lookUpTimes(ctx context.Context, t *trial) (int, error) {
 	return t.units, nil
 }
 
-// countPosts returns an endpoint that accepts any POST, and answers a GET with their number for its path.
+// countPosts returns an endpoint that accepts any request, and answers a GET with the number of POSTs and PUTs
+// to its path.
 func countPosts() http.HandlerFunc {
 	var mu sync.Mutex
 	counts := map[string]int{}
 	return func(w http.ResponseWriter, r *http.Request) {
 		mu.Lock()
 		defer mu.Unlock()
-		if r.Method == http.MethodPost {
+		switch r.Method {
+		case http.MethodPost, http.MethodPut:
 			counts[r.URL.Path]++
-		} else {
+		case http.MethodGet:
 			fmt.Fprint(w, counts[r.URL.Path])
 		}
 	}

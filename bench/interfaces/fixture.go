@@ -156,6 +156,8 @@ type trial struct {
 	broker *subject.Subject
 	units  int
 	out    string
+
+	variables []string // more for its scripts, as NAME=VALUE
 }
 
 func (f *fixture) newTrial(broker *subject.Subject, units int) *trial {
@@ -166,7 +168,7 @@ func (f *fixture) newTrial(broker *subject.Subject, units int) *trial {
 // measurement is the cost and the outcome of a trial.
 type measurement struct {
 	cpu       time.Duration
-	peakBytes int64 // of the largest client process; 0 if unknown
+	peakBytes int64 // of the largest client process, or of all services; 0 if unknown
 	count     int
 }
 
@@ -175,20 +177,9 @@ func (t *trial) measure(ctx context.Context, w workload, s side) (m measurement,
 	if _, err := t.shell(ctx, w.before); err != nil {
 		return m, err
 	}
-	before, err := t.cpuOutsideScript(w, s)
-	if err != nil {
+	if m, err = t.run(ctx, w, s); err != nil {
 		return m, err
 	}
-	if s.run != nil {
-		m.count, err = s.run(ctx, t)
-	} else {
-		m, err = t.shell(ctx, s.script)
-	}
-	after, cpuErr := t.cpuOutsideScript(w, s)
-	if err := cmp.Or(err, cpuErr); err != nil {
-		return m, err
-	}
-	m.cpu += after - before
 	if w.count != "" {
 		counted, err := t.shell(ctx, w.count)
 		if err != nil {
@@ -200,6 +191,24 @@ func (t *trial) measure(ctx context.Context, w workload, s side) (m measurement,
 		return m, fmt.Errorf("%s has no result", w.name)
 	}
 	return m, nil
+}
+
+func (t *trial) run(ctx context.Context, w workload, s side) (m measurement, err error) {
+	if s.measure != nil {
+		return s.measure(ctx, t)
+	}
+	before, err := t.cpuOutsideScript(w, s)
+	if err != nil {
+		return m, err
+	}
+	if s.run != nil {
+		m.count, err = s.run(ctx, t)
+	} else {
+		m, err = t.shell(ctx, s.script)
+	}
+	after, cpuErr := t.cpuOutsideScript(w, s)
+	m.cpu += after - before
+	return m, cmp.Or(err, cpuErr)
 }
 
 // cpuOutsideScript returns the CPU time so far of the servers, and of this process if it is the client.
@@ -226,12 +235,7 @@ func (t *trial) shell(ctx context.Context, script string) (measurement, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, scriptTimeout)
 	defer cancel()
-	c := exec.CommandContext(ctx, "bash", "-eo", "pipefail", "-c", script)
-	c.Dir = t.dir
-	c.WaitDelay = time.Second
-	address := t.broker.Endpoint.Address
-	c.Env = append(slices.Clone(t.env), "BROKER="+address, "MOLDAU_BOOTSTRAP="+address,
-		"N="+strconv.Itoa(t.units), "OUT="+t.out, "DSN="+t.peers.postgresURL)
+	c := t.command(ctx, script)
 	var stderr bytes.Buffer
 	c.Stderr = &stderr
 	out, err := c.Output()
@@ -242,4 +246,14 @@ func (t *trial) shell(ctx context.Context, script string) (measurement, error) {
 	m := measurement{cpu: state.UserTime() + state.SystemTime(), peakBytes: subject.PeakBytes(state)}
 	m.count, _ = strconv.Atoi(string(bytes.TrimSpace(out))) // other output leaves it 0
 	return m, nil
+}
+
+func (t *trial) command(ctx context.Context, script string) *exec.Cmd {
+	c := exec.CommandContext(ctx, "bash", "-eo", "pipefail", "-c", script)
+	c.Dir = t.dir
+	c.WaitDelay = time.Second
+	address := t.broker.Endpoint.Address
+	c.Env = append(slices.Concat(t.env, t.variables), "BROKER="+address, "MOLDAU_BOOTSTRAP="+address,
+		"N="+strconv.Itoa(t.units), "OUT="+t.out, "DSN="+t.peers.postgresURL)
+	return c
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	_ "embed"
 	"fmt"
+	"net/url"
 	"os/exec"
 	"time"
 
@@ -62,6 +63,13 @@ func (b *benchmark) startPostgres(ctx context.Context) bool {
 		}
 	}
 	return p.postmaster != 0
+}
+
+// databaseURL returns the URL of another database of the server.
+func (p *peers) databaseURL(name string) string {
+	u, _ := url.Parse(p.postgresURL) // psql has used it
+	u.Path = name
+	return u.String()
 }
 
 func (p *peers) queryNumber(ctx context.Context, query string) (n int, err error) {

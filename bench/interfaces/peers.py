@@ -1,10 +1,14 @@
 """What a user would write instead of a command of Moldau. The argument names the function to run."""
 
+import asyncio
 import csv
+import hmac
 import io
 import json
 import os
 import sys
+import threading
+import time
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -72,6 +76,42 @@ def consume_avro() -> None:
             value = fastavro.schemaless_reader(encoded, schema, None)
             sys.stdout.buffer.write(orjson.dumps(value) + b"\n")
             left -= 1
+
+
+def is_signed_by_stripe(header: str, body: bytes, secret: bytes) -> bool:
+    fields = dict(field.split("=", 1) for field in header.split(","))
+    expected = hmac.digest(secret, fields["t"].encode() + b"." + body, "sha256").hex()
+    return hmac.compare_digest(expected, fields["v1"]) and abs(time.time() - int(fields["t"])) < 300
+
+
+def receive_webhooks() -> None:
+    from aiohttp import web
+
+    producer = confluent_kafka.Producer({**CONFIG, "enable.idempotence": True})
+    topic, secret = os.environ["OUT"], os.environ["STRIPE_SECRET"].encode()
+
+    def poll() -> None:
+        while True:
+            producer.poll(1)
+
+    async def receive(request: web.Request) -> web.Response:
+        body = await request.read()
+        if not is_signed_by_stripe(request.headers["Stripe-Signature"], body, secret):
+            return web.Response(status=401)
+        loop = asyncio.get_running_loop()
+        failure: asyncio.Future[object] = loop.create_future()
+
+        def report(error: object, _: object) -> None:
+            loop.call_soon_threadsafe(failure.set_result, error)
+
+        producer.produce(topic, body, orjson.loads(body)["id"], on_delivery=report)
+        return web.Response(status=503 if await failure else 200)
+
+    threading.Thread(target=poll, daemon=True).start()
+    app = web.Application()
+    app.router.add_post("/hooks/stripe", receive)
+    host, port = os.environ["ADDRESS"].split(":")
+    web.run_app(app, host=host, port=int(port), access_log=None, print=None)
 
 
 if __name__ == "__main__":

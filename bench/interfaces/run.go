@@ -74,7 +74,7 @@ func parse(args []string, stdout, stderr io.Writer) (*benchmark, int) {
 	b.SetDefault("reps", "1")
 	b.StringVar(&b.Only, "only", "", "comma-separated name prefixes of the workloads to run")
 	b.StringVar(&b.shapes, "shapes", "", "comma-separated shapes of record: order, wide (default: both)")
-	b.StringVar(&b.python, "python", "python3", "Python with confluent-kafka, orjson, fastavro and fastjsonschema")
+	b.StringVar(&b.python, "python", "python3", "Python with the modules that bench/README.md lists")
 	b.IntVar(&b.records, "records", 100_000, "orders in the large size; the small one has a tenth")
 	b.DurationVar(&b.warmup, "warmup", 45*time.Second, subject.WarmupUsage)
 	const limits = "-records must be at least 1000, -only and -shapes must match something"

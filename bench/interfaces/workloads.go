@@ -18,7 +18,10 @@ type workload struct {
 	setup, before, count string
 
 	ours, peer side
-	target     float64 // if not 0, the highest ratio to the peer at the large size
+
+	// These apply to the large size, if they are not 0.
+	target, memoryTarget float64 // the highest ratios to the peer
+	limit                float64 // the most microseconds of CPU for a unit
 }
 
 // side is Moldau's way to do a workload, or the peer's.
@@ -28,6 +31,7 @@ type side struct {
 	usesKafka bool   // it runs against Apache Kafka, with that as $BROKER
 	script    string
 	run       func(context.Context, *trial) (count int, err error) // replaces script
+	measure   func(context.Context, *trial) (measurement, error)   // replaces script, and decides whose cost counts
 }
 
 const (
@@ -331,6 +335,39 @@ var workloads = []workload{
 		count:        countRows,
 		ours:         ours(sink),
 		peer:         copyPeer,
+	},
+	writing(workload{
+		name:    "hook",
+		title:   "hook with 32 senders; only the receiving process counts",
+		divisor: 5,
+		ours: side{measure: receiveWebhooks(
+			`moldau hook stripe --to $OUT --verify stripe --secret-env STRIPE_SECRET --key .value.id --address $ADDRESS`)},
+		peer: side{
+			name:    "Python, aiohttp",
+			needs:   python("aiohttp", "").needs,
+			measure: receiveWebhooks(`"$PYTHON" ../peers.py receive_webhooks`),
+		},
+		target: 0.2,
+	}),
+	{
+		name:         "run-orders",
+		title:        "run on examples/pipeline, for each order; only the workers count",
+		divisor:      20,
+		ignoresShape: true,
+		usesPostgres: true,
+		ours:         side{measure: passOrders(oneProcess)},
+		peer:         side{name: "seven commands", measure: passOrders(separateProcesses)},
+		target:       1,
+		memoryTarget: 0.33,
+	},
+	{
+		name:         "run-idle",
+		title:        "the same for each second without records",
+		divisor:      10_000,
+		ignoresShape: true,
+		usesPostgres: true,
+		ours:         side{measure: stayIdle(oneProcess)},
+		limit:        10_000,
 	},
 	{
 		name:         "time-lookup",
