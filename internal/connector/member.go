@@ -23,6 +23,8 @@ const (
 	sessionTimeout    = 6 * time.Second
 	heartbeatInterval = 500 * time.Millisecond
 	leaveTimeout      = 2 * time.Second
+	// sharedHeartbeatInterval is longer, because among copies that all work a takeover delays only the reports.
+	sharedHeartbeatInterval = 2 * time.Second
 )
 
 var errDeposed = errors.New("the group has withdrawn the assignment")
@@ -43,7 +45,7 @@ type member struct {
 	}
 }
 
-func (r *Runner) join(ctx context.Context) (*member, error) {
+func (r *Runner) join(ctx context.Context, heartbeat time.Duration) (*member, error) {
 	if err := r.createStatusTopic(ctx); err != nil {
 		return nil, err
 	}
@@ -58,7 +60,7 @@ func (r *Runner) join(ctx context.Context) (*member, error) {
 		kgo.DisableAutoCommit(),
 		kgo.SessionTimeout(sessionTimeout),
 		kgo.RebalanceTimeout(sessionTimeout),
-		kgo.HeartbeatInterval(heartbeatInterval),
+		kgo.HeartbeatInterval(heartbeat),
 		kgo.OnPartitionsAssigned(m.onChange(true /* isAssigned */)),
 		kgo.OnPartitionsRevoked(m.onChange(false /* isAssigned */)),
 		kgo.OnPartitionsLost(m.onChange(false /* isAssigned */)),

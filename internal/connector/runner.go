@@ -47,7 +47,8 @@ type Runner struct {
 	retries  atomic.Int64
 	mu       struct {
 		sync.Mutex
-		status admin.ConnectorStatus
+		status        admin.ConnectorStatus
+		onStateChange func() // may be nil
 	}
 }
 
@@ -58,7 +59,7 @@ func (r *Runner) ID() string { return r.System.ID(r.Kind, r.Name) }
 // The context of work ends when another copy takes over. Run returns a permanent error, or nil once
 // ctx has ended or work has returned nil.
 func (r *Runner) Run(ctx context.Context, work func(context.Context) error) error {
-	return r.asMember(ctx, func(m *member) error {
+	return r.asMember(ctx, heartbeatInterval, func(m *member) error {
 		for {
 			term, err := m.awaitTerm(ctx, r.Log)
 			if term == nil {
@@ -73,7 +74,7 @@ func (r *Runner) Run(ctx context.Context, work func(context.Context) error) erro
 }
 
 // asMember calls run while this copy serves its metrics and is a member of the connector's group.
-func (r *Runner) asMember(ctx context.Context, run func(*member) error) error {
+func (r *Runner) asMember(ctx context.Context, heartbeat time.Duration, run func(*member) error) error {
 	if r.MetricsAddress != "" {
 		stop, err := r.serveMetrics()
 		if err != nil {
@@ -83,7 +84,7 @@ func (r *Runner) asMember(ctx context.Context, run func(*member) error) error {
 	}
 	var m *member
 	err := r.retry(ctx, func(ctx context.Context) (err error) {
-		m, err = r.join(ctx)
+		m, err = r.join(ctx, heartbeat)
 		return err
 	})
 	if m == nil {

@@ -14,7 +14,7 @@ import (
 // that Run would make active reports for all, and calls inspect before each report. A copy that an error
 // stops reports that itself.
 func (r *Runner) RunShared(ctx context.Context, work func(context.Context) error, inspect func(context.Context)) error {
-	return r.asMember(ctx, func(m *member) error {
+	return r.asMember(ctx, sharedHeartbeatInterval, func(m *member) error {
 		r.resetStatus()
 		r.isActive.Store(true)
 		defer r.isActive.Store(false)
@@ -75,9 +75,9 @@ func (r *Runner) reportDuringTerms(ctx context.Context, m *member, inspect func(
 
 // awaitStart gives the work time to find that the name belongs to another connector.
 func (r *Runner) awaitStart(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, admin.ConnectorReportInterval)
+	unchanged, cancel := r.whileStateLasts(ctx)
 	defer cancel()
-	for r.status().State == admin.ConnectorStarting && ctx.Err() == nil {
-		_ = env.Sleep(ctx, env.RealClock{}, stateCheckInterval/4) // the loop checks ctx
+	if r.status().State == admin.ConnectorStarting {
+		<-unchanged.Done()
 	}
 }

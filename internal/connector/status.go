@@ -19,8 +19,8 @@ import (
 	"github.com/moldau/moldau/internal/kit/metric"
 )
 
-// stateCheckInterval is how soon a change of the state is published.
-const stateCheckInterval = 200 * time.Millisecond
+// publishIntervalMin keeps a state that flaps from causing a report for each change.
+const publishIntervalMin = 200 * time.Millisecond
 
 // inspectionAgeMax is the age of the last inspection at which a connector counts as stalled.
 const inspectionAgeMax = 15 * time.Second
@@ -34,7 +34,11 @@ func (r *Runner) Report(update func(*admin.ConnectorStatus)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := &r.mu.status
+	before := s.State
 	update(s)
+	if s.State != before && r.mu.onStateChange != nil {
+		r.mu.onStateChange()
+	}
 	if s.State == admin.ConnectorRunning || s.State == admin.ConnectorCopying {
 		s.Error, s.Hint = "", ""
 	}
@@ -71,15 +75,23 @@ func (r *Runner) State() (state admin.ConnectorState, isWorking bool) {
 }
 
 func (r *Runner) publishUntilDone(ctx context.Context, client *kgo.Client) {
-	var last admin.ConnectorStatus
 	for ctx.Err() == nil {
-		s := r.status()
-		if s.State != last.State || s.Time.Sub(last.Time) >= admin.ConnectorReportInterval {
-			last = s
-			r.publish(ctx, client)
-		}
-		_ = env.Sleep(ctx, env.RealClock{}, stateCheckInterval) // the loop checks ctx
+		unchanged, cancel := r.whileStateLasts(ctx)
+		r.publish(ctx, client)
+		_ = env.Sleep(ctx, env.RealClock{}, publishIntervalMin) // the loop checks ctx
+		<-unchanged.Done()
+		cancel()
 	}
+}
+
+// whileStateLasts returns a context that ends at the next change of the state, or when a report is due. It has
+// one caller at a time.
+func (r *Runner) whileStateLasts(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithTimeout(ctx, admin.ConnectorReportInterval)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.mu.onStateChange = cancel
+	return ctx, cancel
 }
 
 func (r *Runner) publish(ctx context.Context, client *kgo.Client) {

@@ -29,7 +29,7 @@ func (p *Pipe) sample(
 	defer client.Close()
 	client.AddConsumePartitions(next.ToConsumeOffsets())
 	for read := 0; ctx.Err() == nil; {
-		fetches, err := p.poll(ctx, client, pollRecordsMax)
+		fetches, err := p.poll(ctx, client, pollRecordsMax, idleInterval)
 		if err != nil {
 			return err
 		}

@@ -18,6 +18,8 @@ const (
 	commitIntervalMin = 50 * time.Millisecond
 	// idleInterval is how often a pipe without input checks whether its range has ended.
 	idleInterval = 200 * time.Millisecond
+	// endlessIdleInterval replaces it after the first poll of a pipe without an end.
+	endlessIdleInterval = 2 * time.Second
 	// recoveryTime is how long a session may take to get its partitions and their records.
 	recoveryTime = 2 * sessionTimeout
 )
@@ -67,11 +69,14 @@ func (p *Pipe) openSession(ctx context.Context, c clusters, t *transformer) (*se
 func (s *session) close() { s.delivery.close() }
 
 func (s *session) run(ctx context.Context) error {
-	for ctx.Err() == nil {
+	for wait := idleInterval; ctx.Err() == nil; {
 		polled, limit := time.Now(), s.pollRecords
-		fetches, err := s.poll(ctx, s.delivery.consumer(), limit)
+		fetches, err := s.poll(ctx, s.delivery.consumer(), limit, wait)
 		if err != nil {
 			return err
+		}
+		if s.stops == nil {
+			wait = endlessIdleInterval
 		}
 		s.fetchSizer.adjust(s.delivery.consumer())
 		b, err := s.deliver(ctx, fetches)
@@ -117,8 +122,8 @@ func (s *session) deliver(ctx context.Context, fetches kgo.Fetches) (*batch, err
 	return b, err
 }
 
-func (p *Pipe) poll(ctx context.Context, client *kgo.Client, limit int) (kgo.Fetches, error) {
-	ctx, cancel := context.WithTimeout(ctx, idleInterval)
+func (p *Pipe) poll(ctx context.Context, client *kgo.Client, limit int, wait time.Duration) (kgo.Fetches, error) {
+	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	fetches := client.PollRecords(ctx, limit)
 	for _, failed := range fetches.Errors() {
