@@ -22,7 +22,7 @@ var authorizationKeys = []keyDef{
 		"Whether every principal may access a resource that has no ACLs; otherwise only super users may."},
 	{"authorizer.class.name", TypeString, "", anyValue, static, implemented,
 		"Set it to " + StandardAuthorizer + " to enforce ACLs; empty allows every request. " +
-			"Java plug-ins are not loaded."},
+			"A node of a cluster that has enforced ACLs does not start without this key. Java plug-ins are not loaded."},
 	{"moldau.audit.log.file", TypeString, "", anyValue, static, implemented,
 		"File for the audit log, with one JSON object per line; empty writes audit events to the node's log."},
 	{"moldau.audit.log.file.bytes", TypeLong, "104857600", atLeast(65536), static, implemented,
@@ -38,6 +38,7 @@ var authorizationKeys = []keyDef{
 // Authorization configures ACLs and the audit log.
 type Authorization struct {
 	Enabled        bool
+	IsOmitted      bool     // the config lacks the key, which differs from an empty value
 	SuperUsers     []string // principals of the form type:name
 	AllowIfNoACL   bool
 	GroupsClaim    string // empty: logins have no groups
@@ -45,13 +46,18 @@ type Authorization struct {
 	AuditFileBytes int64
 }
 
+// DeniesByDefault reports whether only super users may do what no ACL allows.
+func (a *Authorization) DeniesByDefault() bool { return a.Enabled && !a.AllowIfNoACL }
+
 // UsesGroups reports whether OAuth logins have the groups that their tokens list.
 func (a *Authorization) UsesGroups() bool { return a.GroupsClaim != "" }
 
 func (r *reader) readAuthorization(b *Broker) {
+	_, isSet := r.layers.Static[authorizerKey]
 	b.Authorization = Authorization{
 		// Any other class is rejected later, because its rules would not be enforced.
 		Enabled:        strings.TrimSpace(r.get(authorizerKey)) == StandardAuthorizer,
+		IsOmitted:      !isSet,
 		SuperUsers:     SplitSuperUsers(r.get("super.users")),
 		AllowIfNoACL:   r.boolean("allow.everyone.if.no.acl.found"),
 		GroupsClaim:    strings.TrimSpace(r.get(GroupsClaimKey)),

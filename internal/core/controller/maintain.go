@@ -24,6 +24,9 @@ func Maintain(im *metadata.Image, s *Sessions, env Env) []staterecord.Record {
 	if s.maintained == im.Offset() {
 		return nil
 	}
+	if env.Config.Authorization.DeniesByDefault() && !im.HasDeniedByDefault() {
+		return []staterecord.Record{metadata.MarkAsDenyingByDefault()}
+	}
 	// A topic whose remote objects another cluster has come to own skips many leader epochs, so
 	// that the two clusters do not write different records in one epoch. Topics that did not fit
 	// into the batch of that change were marked instead.

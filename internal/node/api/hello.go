@@ -27,8 +27,8 @@ func Hello(
 	switch {
 	case !authorized && c.Principal == server.Anonymous: // as a super user, it would admit everybody
 		resp = wire.HelloMessage{
-			Rejected: c.Principal + " lacks the CLUSTER_ACTION permission; remove authorizer.class.name " +
-				"from every node until the nodes connect with a certificate or a login",
+			Rejected: c.Principal + " lacks the CLUSTER_ACTION permission; leave authorizer.class.name empty " +
+				"on every node until the nodes connect with a certificate or a login",
 		}
 	case !authorized:
 		resp = wire.HelloMessage{

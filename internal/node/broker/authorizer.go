@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -108,23 +109,43 @@ func (b *Broker) isAuthorizedEarly(principal string) bool {
 const aclRetryInterval = 100 * time.Millisecond
 
 // loadACLs waits until this node has all the metadata that the active controller has committed, and
-// then starts to apply the ACLs.
+// then starts to apply the ACLs. A node whose config does not mention them finds out whether it may
+// run without.
 func (b *Broker) loadACLs(ctx context.Context) error {
-	if b.acls == nil {
+	if b.acls == nil && !b.config.Authorization.IsOmitted {
 		return nil
 	}
+	if err := b.awaitCommittedMetadata(ctx); err != nil {
+		return err
+	}
+	if b.acls != nil {
+		b.acls.loaded.Store(true)
+	}
+	return b.checkOmittedAuthorizer(ctx)
+}
+
+// checkOmittedAuthorizer refuses to open a secured cluster to everybody because of a line that is
+// missing, as after a restore or on a new node.
+func (b *Broker) checkOmittedAuthorizer(context.Context) error {
+	im := b.cluster.Committed()
+	hasEnforced := im.ACLCount() > 0 || im.HasDeniedByDefault()
+	if !hasEnforced || !b.config.Authorization.IsOmitted {
+		return nil
+	}
+	return errors.New("the cluster has enforced ACLs, but the config of this node lacks authorizer.class.name; " +
+		"set authorizer.class.name=" + config.StandardAuthorizer + " and super.users, " +
+		"or allow every request with the empty value: authorizer.class.name=")
+}
+
+func (b *Broker) awaitCommittedMetadata(ctx context.Context) error {
 	for {
 		end, err := b.committedMetadataEnd(ctx)
 		if err == nil {
-			b.setWaitReason(func() string { return "loading the ACLs from the active controller" })
+			b.setWaitReason(func() string { return "loading the metadata from the active controller" })
 			// An image has the offset of its last entry, whereas end is exclusive.
-			if err := b.cluster.Await(ctx, func(im *metadata.Image) bool { return im.Offset() >= end-1 }); err != nil {
-				return err
-			}
-			b.acls.loaded.Store(true)
-			return nil
+			return b.cluster.Await(ctx, func(im *metadata.Image) bool { return im.Offset() >= end-1 })
 		}
-		b.setWaitReason(func() string { return "waiting to load the ACLs: " + err.Error() })
+		b.setWaitReason(func() string { return "waiting to load the metadata: " + err.Error() })
 		if err := env.Sleep(ctx, b.env.Clock, aclRetryInterval); err != nil {
 			return err
 		}
@@ -168,8 +189,7 @@ func (b *Broker) authorizeHTTP(r *http.Request, group string, quiet bool) bool {
 	return b.authorizeRequest(r, access.Describe, access.Cluster, access.ClusterName, quiet)
 }
 
-// warnAboutIgnoredACLs warns if the cluster has ACLs that this node does not enforce, as after a
-// restore with an incomplete config.
+// warnAboutIgnoredACLs warns if the cluster has ACLs that the config of this node turns off.
 func (b *Broker) warnAboutIgnoredACLs() {
 	if n := b.cluster.Committed().ACLCount(); n > 0 && b.acls == nil {
 		b.logger.Warn("the cluster has ACLs, but this node does not enforce them; "+

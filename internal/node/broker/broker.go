@@ -318,19 +318,20 @@ func (b *Broker) runStartupSteps(ctx context.Context) error {
 	stopLogging := b.startTask("startup log", b.logWaiting)
 	defer stopLogging()
 	steps := []func(context.Context) error{
-		b.locateMetadataLog,    // the config names the directory that has the metadata log
-		b.lockLogs,             // the log directories are locked
-		b.createGuard,          // the audit log is open
-		b.createAuthenticators, // the SASL listeners can check logins
-		b.openObjectStore,      // the store has a client, which has sent nothing
-		b.bind,                 // the ports are bound
-		b.watchDNS,             // the wait for the node's DNS name has begun
-		b.form,                 // the node knows its cluster and its ID
-		b.createComponents,     // all components exist
-		b.checkObjectStore,     // the store has not rejected the configuration
-		b.startQuorum,          // the metadata log is open; other nodes and all status pages are served
-		b.awaitQuorum,          // the active controller is known
-		b.loadACLs,             // the ACLs are current and apply
+		b.locateMetadataLog,      // the config names the directory that has the metadata log
+		b.lockLogs,               // the log directories are locked
+		b.createGuard,            // the audit log is open
+		b.createAuthenticators,   // the SASL listeners can check logins
+		b.openObjectStore,        // the store has a client, which has sent nothing
+		b.bind,                   // the ports are bound
+		b.watchDNS,               // the wait for the node's DNS name has begun
+		b.form,                   // the node knows its cluster and its ID
+		b.createComponents,       // all components exist
+		b.checkObjectStore,       // the store has not rejected the configuration
+		b.startQuorum,            // the metadata log is open; other nodes and all status pages are served
+		b.checkOmittedAuthorizer, // the node's own metadata does not call for an authorizer that it lacks
+		b.awaitQuorum,            // the active controller is known
+		b.loadACLs,               // the ACLs are current and apply
 	}
 	if b.config.IsBroker() {
 		steps = append(steps,

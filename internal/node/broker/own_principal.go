@@ -39,8 +39,8 @@ func superUserRemedy(principal string, s config.Security, superUsers []string) s
 		return fmt.Sprintf("make the nodes present their certificates, with this line on every node: "+
 			"listener.name.%s.ssl.client.auth=required", strings.ToLower(s.Listener))
 	case principal == tlsconfig.Anonymous:
-		return fmt.Sprintf("remove authorizer.class.name until the nodes have moved from %s to a listener that "+
-			"requires a certificate or a login", s.Listener)
+		return fmt.Sprintf("leave authorizer.class.name empty until the nodes have moved from %s to a listener "+
+			"that requires a certificate or a login", s.Listener)
 	case lacksRule:
 		return "use the certificate's common name, with this line on every node: " +
 			"ssl.principal.mapping.rules=RULE:^CN=([^,]+)$/$1/,DEFAULT"

@@ -53,7 +53,7 @@ func TestVoterMustBeASuperUser(t *testing.T) {
 		{
 			name:     "plain text",
 			settings: []string{plainText},
-			want:     []string{"as User:ANONYMOUS,", "remove authorizer.class.name"},
+			want:     []string{"as User:ANONYMOUS,", "leave authorizer.class.name empty"},
 		},
 		{name: "anonymous super user", settings: []string{plainText, "super.users=User:ANONYMOUS"}},
 		{

@@ -22,7 +22,7 @@ func (b *Broker) securityView() *wire.SecurityView {
 	c := b.config.Authorization
 	view := &wire.SecurityView{
 		HasAuthorizer:   c.Enabled,
-		DeniesByDefault: c.Enabled && !c.AllowIfNoACL,
+		DeniesByDefault: c.DeniesByDefault(),
 		HasACLs:         b.cluster.Committed().ACLCount() > 0,
 	}
 	view.LacksProviderKeys = len(b.keySetWarnings()) > 0

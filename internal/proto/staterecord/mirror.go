@@ -20,6 +20,8 @@ type Mirror struct {
 	Remove         bool
 	// TaskEpoch fences the mirror's task: the cluster rejects its writes of earlier epochs (docs/internals/mirrors.md).
 	TaskEpoch int64
+	// HasMoldauSource is set once the source is known to be a Moldau cluster, which takes snapshots.
+	HasMoldauSource bool
 }
 
 // Type is MirrorType.
@@ -32,7 +34,10 @@ func (m *Mirror) fields(c *codec) {
 	array(c, &m.Topics, 1 /* minBytes */, c.string)
 	array(c, &m.Groups, 1 /* minBytes */, c.string)
 	c.bool(&m.Remove)
-	c.tags(tag{0, m.TaskEpoch != 0, func(c *codec) { int64Field(c, &m.TaskEpoch) }})
+	c.tags(
+		tag{0, m.TaskEpoch != 0, func(c *codec) { int64Field(c, &m.TaskEpoch) }},
+		tag{1, m.HasMoldauSource, func(c *codec) { c.bool(&m.HasMoldauSource) }},
+	)
 }
 
 // MirrorState says who may append to a topic that a mirror has created.

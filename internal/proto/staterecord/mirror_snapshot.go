@@ -19,8 +19,9 @@ type MirrorSnapshot struct {
 	// so nothing has kept compaction or uploads to tiered storage from passing its offsets, and it
 	// may be impossible to truncate to them. This snapshot only holds both back, so that the next
 	// snapshot is usable.
-	Provisional bool     `json:"provisional,omitempty"`
-	Topics      []string `json:"topics"`
+	Provisional bool `json:"provisional,omitempty"`
+	// Topics leaves out a topic that joins a mirror with a usable snapshot, until its second snapshot.
+	Topics []string `json:"topics"`
 	// Damage says why a failover to the snapshot has turned out not to be consistent, or is empty.
 	Damage string `json:"damage,omitempty"`
 }

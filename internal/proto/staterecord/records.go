@@ -200,6 +200,8 @@ const (
 	StaticUsersResource ResourceType = 110
 	// RevokedResource holds the former SCRAM credentials of users. Its values are secret.
 	RevokedResource ResourceType = 111
+	// AuthorizerResource marks a cluster that has denied what no ACL allows.
+	AuthorizerResource ResourceType = 115
 	// RegistryResource counts the schema IDs that were skipped after losses of metadata.
 	RegistryResource ResourceType = 120
 	// BackupResource marks a cluster that was restored as a copy, to run beside its original.

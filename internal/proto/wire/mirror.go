@@ -29,6 +29,8 @@ const (
 	// __moldau_mirrors. That topic must still have the TopicID and the LeaderEpoch, so that a
 	// former leader cannot do this.
 	RaiseTaskEpoch MirrorOp = "raise-task-epoch"
+	// NoteMoldauSource notes that the source is a Moldau cluster.
+	NoteMoldauSource MirrorOp = "moldau-source"
 	// AddMirrorTopic creates Topic with SourceTopicID, Partitions and Configs, or adds partitions to it.
 	AddMirrorTopic MirrorOp = "add-topic"
 	// ReverseMirrorTopic makes a local topic follow its promoted Copy in the source.
