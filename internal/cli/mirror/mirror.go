@@ -284,7 +284,8 @@ contacted. Records that were not copied yet are missing, and groups continue at 
 that were last copied. This cannot be undone. If the source is running, use promote.
 
 If the mirror has a snapshot of a Moldau source, all topics and groups return to it, so that each
-transaction is complete or invisible. The copied records that follow the snapshot are removed.`,
+transaction is complete or invisible. The copied records that follow the snapshot are removed.
+Without such a snapshot, a failover from a Moldau source needs --allow-inconsistent.`,
 		Example: `  moldau mirror failover prod
   moldau mirror failover prod orders --allow-inconsistent --yes`,
 		Args: command.ArgsBetween(1, command.UnlimitedArgs),

@@ -61,6 +61,10 @@ func changeMirror(im *metadata.Image, c *wire.MirrorChange, env Env, now time.Ti
 	switch c.Op {
 	case wire.RaiseTaskEpoch:
 		return raiseTaskEpoch(im, c)
+	case wire.NoteMoldauSource:
+		noted := *im.Mirror(c.Mirror)
+		noted.HasMoldauSource = true
+		return []staterecord.Record{&noted}, nil
 	case wire.AlterMirror:
 		return alterMirror(im, c)
 	case wire.ReverseMirrorTopic:

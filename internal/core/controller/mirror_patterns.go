@@ -2,7 +2,6 @@ package controller
 
 import (
 	"errors"
-	"slices"
 
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/mirrortask"
@@ -43,5 +42,5 @@ func alterMirror(im *metadata.Image, c *wire.MirrorChange) ([]staterecord.Record
 	if apiErr != nil {
 		return nil, apiErr
 	}
-	return slices.Concat(recs, resumed, withdrawSnapshot(im, c.Mirror)), nil
+	return append(recs, resumed...), nil
 }

@@ -68,5 +68,5 @@ func reverseMirrorTopic(
 		return nil, apiErrorf(errcode.PolicyViolation,
 			"the topic %q has too many partitions for one change: delete it here to copy it from the start", t.Name)
 	}
-	return append(batch.recs, withdrawSnapshot(im, c.Mirror)...), nil
+	return batch.recs, nil
 }

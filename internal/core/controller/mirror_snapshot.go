@@ -54,25 +54,13 @@ func commitMirrorSnapshot(im *metadata.Image, c *wire.MirrorChange) ([]statereco
 		case !t.Mirror.Copies(): // its promotion or failover has begun, so it gets no new snapshot
 		case isDeleted && t.Mirror.Snapshot != nil: // it keeps all its records in a failover
 			recs = append(recs, &staterecord.TopicSnapshot{TopicID: t.ID, Remove: true})
-		case !isDeleted && t.Mirror.Snapshot == nil && !c.Snapshot.Provisional:
+		case t.Mirror.Snapshot == nil && !c.Snapshot.Provisional && slices.Contains(c.Snapshot.Topics, t.Name):
 			// No earlier snapshot has held back this topic's compaction. Only a provisional
-			// snapshot, which no failover uses, may include such a topic.
+			// snapshot, which no failover uses, may list such a topic.
 			return nil, apiErrorf(errcode.PolicyViolation, "the topic %q is being copied anew", t.Name)
 		}
 	}
 	return recs, nil
-}
-
-// withdrawSnapshot makes the snapshot of a mirror provisional, because a topic joins the mirror with
-// records that the snapshot does not cover.
-func withdrawSnapshot(im *metadata.Image, mirror string) []staterecord.Record {
-	last := im.MirrorSnapshot(mirror)
-	if last == nil || last.Provisional {
-		return nil
-	}
-	withdrawn := *last
-	withdrawn.Provisional = true
-	return []staterecord.Record{&withdrawn}
 }
 
 func errSnapshotReplaced(mirror string) *apiError {

@@ -56,6 +56,7 @@ func NewCandidate(
 	}
 	c.Change = wire.MirrorChange{Op: wire.CommitMirrorSnapshot, Mirror: mirror, Snapshot: record}
 	included := map[string]staterecord.TopicSnapshot{}
+	var limited []string // the included topics that an earlier snapshot has limited
 	for _, name := range slices.Sorted(maps.Keys(s.Topics)) {
 		t := im.Topic(name)
 		if t == nil || t.Mirror == nil || t.Mirror.Mirror != mirror {
@@ -73,12 +74,19 @@ func NewCandidate(
 		}
 		included[name] = topic
 		record.Topics = append(record.Topics, name)
-		// The mirror compacts a topic only up to its last snapshot. A topic that is in none yet may
-		// have lost records to later ones of their keys, so no failover returns to its first
-		// snapshot. That one is provisional: it only holds back compaction, so that the next is
-		// usable.
-		record.Provisional = record.Provisional || t.Mirror.Snapshot == nil
+		if t.Mirror.Snapshot != nil {
+			limited = append(limited, name)
+		}
 		c.Change.TopicSnapshots = append(c.Change.TopicSnapshots, topic)
+	}
+	// The mirror compacts a topic only up to its last snapshot. A topic that is in none yet may
+	// have lost records to later ones of their keys, so no failover returns to its first
+	// snapshot. That one is provisional: it only holds back compaction, so that the next is
+	// usable. If the other topics have had a snapshot, this one is usable for them.
+	if len(limited) > 0 {
+		record.Topics = limited
+	} else {
+		record.Provisional = len(record.Topics) > 0
 	}
 	for t := range im.MirrorTopics(mirror) {
 		if _, ok := included[t.Name]; !ok {
@@ -188,7 +196,7 @@ func (c *Candidate) Reached(current Positions) error {
 				return err
 			case p.Stopped != "":
 				return fmt.Errorf("%v has stopped: %s", name, p.Stopped)
-			case c.Change.Snapshot.Provisional && p.HighWatermark >= s.End: // no failover returns to it
+			case t.Mirror.Snapshot == nil && p.HighWatermark >= s.End: // no failover returns to it
 			case p.LogStart > s.Start && s.End > s.Start:
 				return fmt.Errorf("the source deleted records of %v before they were copied", name)
 			// LastGap is when the leader last copied offsets whose records the source had removed.
@@ -208,7 +216,8 @@ func (c *Candidate) Reached(current Positions) error {
 // may have lost records, and the mirror would have copied others at their offsets. epochs must be from
 // after Reached for the snapshot to be committed.
 func (c *Candidate) Confirm(epochs map[ident.TopicID][]ident.LeaderEpoch) error {
-	for _, name := range c.Change.Snapshot.Topics {
+	for _, local := range c.Change.TopicSnapshots {
+		name := c.image.TopicByID(local.TopicID).Name
 		topic := c.source[name]
 		for i, p := range topic.Partitions {
 			if current := epochs[topic.TopicID]; i >= len(current) || current[i] != p.Epoch {

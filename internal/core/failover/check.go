@@ -22,6 +22,32 @@ const StaleAfter = time.Minute
 // ErrNoSnapshot means that a mirror has not committed a snapshot to which it could fail over.
 var ErrNoSnapshot = errors.New("the mirror has no snapshot yet")
 
+// JoiningError names the topics that have joined a mirror with records of their own, and that its
+// snapshot does not cover yet. The other topics can return to the snapshot without them.
+type JoiningError struct{ Topics []string }
+
+func (e *JoiningError) Error() string {
+	return fmt.Sprintf("the snapshot does not cover %s yet", strings.Join(e.Topics, ", "))
+}
+
+// JoiningTopics returns the topics that were selected again or reversed, and that the usable snapshot
+// of their mirror does not list yet.
+func JoiningTopics(im *metadata.Image, mirror string) (names []string) {
+	for t := range im.MirrorTopics(mirror) {
+		if isJoining(t, im.MirrorSnapshot(mirror)) {
+			names = append(names, t.Name)
+		}
+	}
+	return names
+}
+
+func isJoining(t *metadata.Topic, s *staterecord.MirrorSnapshot) bool {
+	m := t.Mirror
+	isFollowed := m.ReadOnly() && !m.Failover && !mirrortask.IsDetached(m.Stopped)
+	isNew := m.Snapshot != nil && len(m.Snapshot.Partitions) == 0 // a failover empties it
+	return s != nil && isFollowed && !isNew && !slices.Contains(s.Topics, t.Name)
+}
+
 // Check returns nil if a failover of topics to the last snapshot of a mirror is consistent, and otherwise
 // the reason. It applies both before the failover and after the leaders have truncated their logs.
 func Check(im *metadata.Image, mirror string, topics []string, current Positions) error {
@@ -56,6 +82,9 @@ func Check(im *metadata.Image, mirror string, topics []string, current Positions
 				return err
 			}
 		}
+	}
+	if joining := JoiningTopics(im, mirror); len(joining) > 0 {
+		return &JoiningError{Topics: joining}
 	}
 	return nil
 }

@@ -298,13 +298,34 @@ func TestSnapshotOfAReversedTopic(t *testing.T) {
 		CommonEnds: []staterecord.CommonEnd{{Offset: 5, Epoch: 2}},
 	}
 	wantError(t, s.change(wire.MirrorChange{Op: wire.ReverseMirrorTopic, Copy: promoted}), "")
-	wantError(t, s.check(s.positions(10), "a", "b"), "no snapshot yet")
+	wantError(t, s.check(s.positions(10), "a", "b"), "does not cover b yet")
 	s.commit("a", "b")
 	s.commit("a", "b")
 	wantError(t, s.check(s.positions(10), "a", "b"), "")
 }
 
-func TestResyncDiscardsASnapshotWithoutTheTopic(t *testing.T) {
+func TestTopicThatIsSelectedAgainLeavesTheOthersTheirSnapshot(t *testing.T) {
+	for snapshots := range 2 { // the first one only sets the limits of b
+		s := newCommitted(t)
+		s.addTopic("b", topicID("b"))
+		s.commit("a", "b")
+		wantError(t, s.change(wire.MirrorChange{Op: wire.AlterMirror, TopicPatterns: []string{"a"}}), "")
+		s.commit("a")
+		wantError(t, s.change(wire.MirrorChange{Op: wire.AlterMirror, TopicPatterns: []string{"a|b"}}), "")
+		for range snapshots {
+			s.commit("a", "b")
+		}
+		wantError(t, s.check(s.positions(10), "a", "b"), "does not cover b yet")
+
+		for _, state := range []staterecord.MirrorState{staterecord.Promoting, staterecord.Promoted} {
+			alone := wire.MirrorChange{Op: wire.SetMirrorState, Topics: []string{"b"}, State: state, Failover: true}
+			wantError(t, s.change(alone), "")
+		}
+		wantError(t, s.check(s.positions(10), "a"), "")
+	}
+}
+
+func TestSnapshotFromBeforeAResyncDoesNotCoverTheTopic(t *testing.T) {
 	s := newCommitted(t)
 	s.addTopic("b", topicID("b"))
 	s.commit("a", "b")
@@ -312,7 +333,8 @@ func TestResyncDiscardsASnapshotWithoutTheTopic(t *testing.T) {
 	wantError(t, err, "")
 	s.apply(&staterecord.RemoveTopic{TopicID: topicID("b")})
 	s.addTopic("b", topicID("b again"))
-	wantError(t, s.change(withoutB.Change), "copied anew")
+	wantError(t, s.change(withoutB.Change), "")
+	wantError(t, s.check(s.positions(10), "a", "b"), "does not cover b yet")
 }
 
 func TestMissingSnapshot(t *testing.T) {

@@ -121,7 +121,7 @@ func (s *Snapshot) inherit(
 	own := im.MirrorSnapshot(t.Mirror.Mirror)
 	// No failover may use a provisional snapshot. Copies is false once the mirror may no longer
 	// append to the topic.
-	if own == nil || own.Provisional || !t.Mirror.Copies() {
+	if own == nil || own.Provisional || !t.Mirror.Copies() || isJoining(t, own) {
 		return fmt.Errorf("the source copies the topic %q from a third cluster, and has no snapshot of it", t.Name)
 	}
 	if t.Mirror.Snapshot == nil && slices.Contains(own.Topics, t.Name) {

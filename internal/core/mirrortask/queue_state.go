@@ -11,7 +11,7 @@ import (
 // QueueStates holds the delivery state of a queue (share group) in some partitions.
 type QueueStates map[moldau.TopicPartition]staterecord.ShareState
 
-// QueuePlan says which delivery state a promotion gives the local copy of a queue.
+// QueuePlan says which delivery state a promotion or a failover gives the local copy of a queue.
 type QueuePlan struct {
 	Import QueueStates
 	// IsIncomplete reports that some of the source's state is left out, because the consumers have

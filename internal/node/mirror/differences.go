@@ -55,7 +55,9 @@ func (t *task) queueDifferences(found findings) (differences []string) {
 	for _, topic := range t.topicsIn(staterecord.Promoting, staterecord.Promoted) {
 		hasFailedOver = hasFailedOver || topic.Mirror.Failover
 	}
-	if len(found.queues) > 0 && (hasFailedOver || !found.isFromMoldau()) {
+	hasSnapshot := t.opt.Image().HasFailedOverToSnapshot(t.mirror.Name)
+	lacksStates := !hasSnapshot && (hasFailedOver || !found.isFromMoldau())
+	if len(found.queues) > 0 && lacksStates {
 		differences = append(differences, "queues get only their start offsets, and deliver the finished records "+
 			"after those again: "+mirrortask.ListNames(found.queues))
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/moldau/moldau/internal/core/failover"
@@ -75,23 +76,35 @@ func (t *task) beginFailover(ctx context.Context, command mirrorctl.Command, top
 	// Check says why a return to the snapshot would not be consistent, for example because a topic
 	// is left out or was deleted since.
 	err = failover.Check(im, t.mirror.Name, namesOf(topics), positions)
+	joining, hasJoining := errors.AsType[*failover.JoiningError](err)
 	switch {
-	case command.Inconsistent || errors.Is(err, failover.ErrNoSnapshot):
+	case command.Inconsistent, errors.Is(err, failover.ErrNoSnapshot) && !t.expectsSnapshots(im):
 		return t.beginInconsistentFailover(ctx, topics, copies)
+	case hasJoining:
+		return invalidf("the failover cannot be consistent: %v; to keep all records there, and to return the "+
+			"other topics to the snapshot, run: %s && %s",
+			err, t.failoverCommand(joining.Topics, "--allow-inconsistent"), t.failoverCommand(nil))
 	case err != nil:
-		return invalidf("the failover cannot be consistent: %v; "+
-			"--allow-inconsistent keeps all copied records instead", err)
+		return invalidf("the failover cannot be consistent: %v; to keep all copied records instead, run: %s",
+			err, t.failoverCommand(command.Topics, "--allow-inconsistent"))
 	case !command.AllowStale && failover.LosesMuch(snapshot, positions, t.opt.Env.ClusterClock().Now()):
 		takenAt := time.UnixMilli(snapshot.TakenMs).UTC().Format(time.RFC3339)
 		later := humanize.Plural(failover.LaterRecords(im, t.mirror.Name, positions), "record")
-		return invalidf("the last snapshot is from %s, and the mirror has copied %s since; --allow-stale "+
-			"removes those records, and --allow-inconsistent keeps them", takenAt, later)
+		return invalidf("the last snapshot is from %s, and the mirror has copied %s since; "+
+			"--allow-inconsistent keeps those records, and this removes them: %s",
+			takenAt, later, t.failoverCommand(nil, "--allow-stale"))
 	}
 	err = t.change(ctx, wire.MirrorChange{Op: wire.FailOverToSnapshot, SnapshotNumber: snapshot.Number})
 	if err != nil && t.opt.Image().MirrorSnapshot(t.mirror.Name) != snapshot && ctx.Err() == nil {
 		return t.beginFailover(ctx, command, topics) // a newer snapshot was committed meanwhile
 	}
 	return err
+}
+
+// failoverCommand returns the command line for a failover of topics, or of all.
+func (t *task) failoverCommand(topics []string, flags ...string) string {
+	words := slices.Concat([]string{"moldau mirror failover", humanize.ShellWord(t.mirror.Name)}, topics, flags)
+	return strings.Join(words, " ") + " --yes"
 }
 
 // beginInconsistentFailover saves where the copied records end, and then starts the failover.
@@ -174,6 +187,9 @@ func (t *task) restoreSnapshot(
 	// exactCopy overwrites the groups' local progress, because those records may have been removed.
 	// The offsets of all other local groups are lowered to the new log ends.
 	err := errors.Join(t.copyOffsets(ctx, groups, ends, exactCopy), t.rewindLocalGroups(ctx, groups, ends))
+	if err == nil {
+		_, err = t.copyQueueStates(ctx, groups, ends, copies)
+	}
 	t.noteQueues(groups) // the task may have started too recently to know them
 	if err != nil && acceptsDamage {
 		return t.reportDamage(ctx, err)
@@ -190,7 +206,7 @@ func (t *task) snapshotGroups(im *metadata.Image) map[string]mirrortask.Group {
 		groups[name] = mirrortask.Group{}
 	}
 	for g := range im.GroupSnapshots(t.mirror.Name) {
-		groups[g.Group] = mirrortask.Group{IsQueue: g.IsQueue, Offsets: g.Offsets}
+		groups[g.Group] = mirrortask.GroupOf(g)
 	}
 	return groups
 }

@@ -216,9 +216,13 @@ func (p *promotion) complete(ctx context.Context, firstEnds mirrortask.Ends) err
 		return err
 	}
 	p.noteQueues(last.Groups)
-	if err := p.copyQueueStates(ctx, last, copies); err != nil {
+	moved, err := p.copyQueueStates(ctx, last.Groups, last.LogEnds, copies)
+	if err != nil {
 		return err
 	}
+	p.update(func(f *findings) {
+		f.movedQueues = slices.Compact(slices.Sorted(slices.Values(slices.Concat(f.movedQueues, moved))))
+	})
 	if err := p.saveFinalEnds(ctx, p.selected, copies); err != nil {
 		return err
 	}

@@ -14,47 +14,50 @@ import (
 
 // copyQueueStates gives the queues what a Moldau source knows about their records: which are finished,
 // how often the others were delivered, and when their backoff ends. Their start offsets have been copied.
-func (p *promotion) copyQueueStates(ctx context.Context, source mirrortask.Source, copies mirrortask.Copies) error {
-	hasStates := func(name string) bool { return len(source.Groups[name].States) > 0 }
-	names := slices.DeleteFunc(slices.Sorted(maps.Keys(source.Groups)), func(name string) bool {
+// It returns the queues that keep their own state, because their consumers have already moved.
+func (t *task) copyQueueStates(
+	ctx context.Context, groups map[string]mirrortask.Group, ends mirrortask.Ends, copies mirrortask.Copies,
+) (moved []string, _ error) {
+	hasStates := func(name string) bool { return len(groups[name].States) > 0 }
+	names := slices.DeleteFunc(slices.Sorted(maps.Keys(groups)), func(name string) bool {
 		return !hasStates(name)
 	})
 	if len(names) == 0 {
-		return nil
+		return nil, nil
 	}
-	local := groupReader{client: p.local, cluster: "this cluster", withStates: true, onlyQueues: true}
+	local := groupReader{client: t.local, cluster: "this cluster", withStates: true, onlyQueues: true}
 	local.list(ctx, hasStates, nil /* expected */)
 	local.readPositions(ctx, false /* requireStable */)
 	if err := errors.Join(local.errs...); err != nil {
-		return err
+		return nil, err
 	}
 	var requests []staterecord.ShareRequest
 	for _, name := range names {
-		plan, err := mirrortask.PlanQueueStates(source.Groups[name], local.groups[name], source.LogEnds, copies)
+		plan, err := mirrortask.PlanQueueStates(groups[name], local.groups[name], ends, copies)
 		if err == nil {
-			requests, err = p.appendImports(requests, name, plan.Import)
+			requests, err = t.appendImports(requests, name, plan.Import)
 		}
 		if err != nil {
-			return fmt.Errorf("cannot copy the state of the queue %q: %w", name, err)
+			return nil, fmt.Errorf("cannot copy the state of the queue %q: %w", name, err)
 		}
-		if plan.IsIncomplete && !slices.Contains(p.findings().movedQueues, name) {
-			p.update(func(f *findings) { f.movedQueues = append(slices.Clip(f.movedQueues), name) })
+		if plan.IsIncomplete {
+			moved = append(moved, name)
 		}
 	}
-	for i, result := range p.opt.ShareState(ctx, requests) {
+	for i, result := range t.opt.ShareState(ctx, requests) {
 		if result.Code != errcode.None {
-			return fmt.Errorf("cannot copy the state of the queue %q: %s (%s)",
+			return nil, fmt.Errorf("cannot copy the state of the queue %q: %s (%s)",
 				requests[i].Key.Group, result.Message, result.Code)
 		}
 	}
-	return nil
+	return moved, nil
 }
 
 // appendImports appends the requests that give a queue the states.
-func (p *promotion) appendImports(
+func (t *task) appendImports(
 	requests []staterecord.ShareRequest, queue string, states mirrortask.QueueStates,
 ) ([]staterecord.ShareRequest, error) {
-	im := p.opt.Image()
+	im := t.opt.Image()
 	for tp, state := range states {
 		partition := im.Partition(tp)
 		if partition == nil {
@@ -62,7 +65,7 @@ func (p *promotion) appendImports(
 		}
 		// A task that was paused may see the leader epoch in which consumers already work.
 		topic := im.Topic(tp.Topic)
-		if !topic.Mirror.ReadOnly() || im.IsMirrorTaskFenced(p.mirror.Name, p.epoch.number) {
+		if !topic.Mirror.ReadOnly() || im.IsMirrorTaskFenced(t.mirror.Name, t.epoch.number) {
 			return nil, errInterrupted
 		}
 		requests = append(requests, staterecord.ShareRequest{

@@ -47,7 +47,7 @@ func TestStandbyAndFailoverKeepUnfinishedJobs(t *testing.T) {
 		}
 	}
 	expectJob("on the standby")
-	must(t, s.send(mirrorctl.Command{Action: mirrorctl.Failover}))
+	must(t, s.send(mirrorctl.Command{Action: mirrorctl.Failover, Inconsistent: true}))
 	patiently.UntilNoError(t, "the topic is writable", func() error {
 		return local.ProduceSync(t.Context(), &kgo.Record{Topic: "t"}).FirstErr()
 	})

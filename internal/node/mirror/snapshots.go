@@ -9,10 +9,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/core/failover"
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/mirrortask"
 	"github.com/moldau/moldau/internal/node/mirror/snapshot"
 	"github.com/moldau/moldau/internal/proto/mirrorctl"
 	"github.com/moldau/moldau/internal/proto/staterecord"
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // A mirror's snapshot is a set of offsets at which no transaction of the source cluster is copied
@@ -86,22 +88,47 @@ func (s *snapshotSource) request(ctx context.Context, req kmsg.Request) (resp km
 	return resp, err
 }
 
-// readQueues returns the start offsets of the mirrored queues (share groups) in the source.
+// readQueues returns the start offsets and delivery states of the mirrored queues (share groups) in the source.
 func (s *snapshotSource) readQueues(ctx context.Context) (queues []staterecord.GroupSnapshot, err error) {
 	if len(s.task.mirror.Groups) == 0 {
 		return nil, nil
 	}
-	r := groupReader{cluster: "the source", onlyQueues: true}
+	r := groupReader{cluster: "the source", onlyQueues: true, withStates: true}
 	err = s.use(ctx, func(client *kgo.Client) error {
 		r.client = client
 		r.list(ctx, s.task.groups.Matches, nil /* expected */)
 		r.readPositions(ctx, false /* requireStable */)
 		return errors.Join(r.errs...)
 	})
-	for name, queue := range r.groups {
-		queues = append(queues, staterecord.GroupSnapshot{Group: name, IsQueue: true, Offsets: queue.Offsets})
+	return mirrortask.SnapshotQueues(r.groups), err
+}
+
+// noteMoldauSource stores whether the source takes snapshots, which a failover cannot ask. The next
+// sync repeats an attempt that fails.
+func (t *task) noteMoldauSource(ctx context.Context, source *sourceCluster) {
+	if t.isMoldauSource == nil {
+		isMoldau, err := snapshot.IsMoldau(ctx, source.client)
+		if err != nil {
+			t.logger.Debug("cannot tell whether the source is a Moldau cluster", "error", err)
+			return
+		}
+		t.isMoldauSource = &isMoldau
 	}
-	return queues, err
+	m := t.opt.Image().Mirror(t.mirror.Name)
+	if !*t.isMoldauSource || m == nil || m.HasMoldauSource {
+		return
+	}
+	// A controller of an earlier release refuses this.
+	if err := t.change(ctx, wire.MirrorChange{Op: wire.NoteMoldauSource}); err != nil {
+		t.logger.Debug("cannot note that the source is a Moldau cluster", "error", err)
+	}
+}
+
+// expectsSnapshots reports whether the source is known to take snapshots.
+func (t *task) expectsSnapshots(im *metadata.Image) bool {
+	m := im.Mirror(t.mirror.Name)
+	isNoted := (m != nil && m.HasMoldauSource) || im.MirrorSnapshot(t.mirror.Name) != nil
+	return isNoted || (t.isMoldauSource != nil && *t.isMoldauSource)
 }
 
 func (t *task) describeSnapshot(copies mirrortask.Copies) (r mirrorctl.SnapshotReport) {

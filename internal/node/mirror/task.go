@@ -45,6 +45,8 @@ type task struct {
 	// fields up to mu.
 	turn  chan struct{}
 	state *state // nil until it is loaded
+	// isMoldauSource is nil until the task has found out.
+	isMoldauSource *bool
 	// sourceGroups is the last reading of the source's groups, so that unchanged offsets are not fetched again.
 	sourceGroups map[string]mirrortask.Group
 	// configsReadAt has, by topic, when the configs in findings.sourceTopics were read. An operation that
@@ -339,6 +341,7 @@ func (t *task) sync(ctx context.Context) error {
 		t.watchSource(ctx, source, groups) // for the topics that the other mirror leaves out
 		return unfinished
 	}
+	t.noteMoldauSource(ctx, source) // before the first topic is created
 	schemasErr := t.syncSchemas(ctx, source)
 	topicsErr := errors.Join(t.copyTopics(ctx, source), t.resumeRestored(ctx, source))
 	conflictsErr := t.findings().schemas.conflictsOf(t.followedTopics())

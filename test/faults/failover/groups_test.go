@@ -28,13 +28,29 @@ func TestQueue(t *testing.T) {
 	standby.awaitOutput(t, "mirror status prod", `(?ms)^lag +unknown, .*^jobs +mirroring +unknown `)
 
 	standby.failOver(t)
-	standby.awaitOutput(t, "mirror status prod", "differs: queues get only their start offsets.*: jobs")
 	standby.awaitOutput(t, "queue describe jobs", `(?ms)^ready +3$.*^dead +1$`)
 	work(standby, "3", "exit 65")
 	standby.awaitOutput(t, "queue describe jobs", `(?ms)^ready +0$.*^dead +4$`)
 	standby.expect(t, "queue redrive jobs", fails, "without a promotion")
 	standby.run(t, "queue", "redrive", "jobs", "--republish")
 	standby.awaitOutput(t, "queue describe jobs", `(?ms)^ready +4$.*^dead +0$`)
+}
+
+// TestFinishedJobsStayFinished fails over while the first job of a queue waits, so that its start offset stays.
+func TestFinishedJobsStayFinished(t *testing.T) {
+	t.Parallel()
+	source := startCluster(t, 1, nil)
+	standby := startCluster(t, 1, source, "prod")
+	source.run(t, "queue", "create", "jobs", "--partitions", "1")
+	waiting := &kgo.Record{Topic: "jobs", Headers: []kgo.RecordHeader{{Key: "moldau.delay.ms", Value: []byte("900000")}}}
+	check(t, source.client(t).ProduceSync(t.Context(), waiting).FirstErr())
+	source.write(t, "jobs", 5)
+	source.run(t, "queue", "work", "jobs", "--max", "3", "--", "true")
+	standby.createMirror(t, "prod", ".*")
+	source.kill()
+
+	standby.failOver(t)
+	standby.awaitOutput(t, "queue describe jobs", `(?m)^ready +2$`)
 }
 
 // startAhead returns clusters whose topic orders ends at 10 in the snapshot, and at 20 in both logs. The group

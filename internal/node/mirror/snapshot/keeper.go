@@ -45,7 +45,7 @@ type KeeperOptions struct {
 	Image  func() *metadata.Image
 	// Source sends a request to one broker of the source, whichever.
 	Source func(context.Context, kmsg.Request) (kmsg.Response, error)
-	// Queues reads the start offsets of the mirror's share groups in the source.
+	// Queues reads the start offsets and delivery states of the mirror's share groups in the source.
 	Queues func(context.Context) ([]staterecord.GroupSnapshot, error)
 	// Positions asks the leaders of the mirror's partitions. It omits those that do not respond.
 	Positions func(context.Context) failover.Positions
@@ -124,7 +124,7 @@ func (k *Keeper) Run(ctx context.Context) {
 			k.opt.Logger.Debug("no snapshot of the mirror's source", "mirror", k.opt.Mirror, "error", err)
 		// A topic's first snapshot is provisional: it only holds back compaction for the next one,
 		// and no failover may use it. The next one therefore does not wait for the interval.
-		case last != nil && !last.Provisional:
+		case last != nil && !last.Provisional && len(failover.JoiningTopics(k.opt.Image(), k.opt.Mirror)) == 0:
 			wait = interval - clock.Now().Sub(began)
 			backoff = delayMin
 		}
@@ -183,7 +183,7 @@ func (k *Keeper) requestSnapshot(
 ) (*failover.Candidate, error) {
 	ctx, cancel := env.WithTimeout(ctx, k.opt.Env.Clock, callTimeout)
 	defer cancel()
-	// Queues take no part in transactions. Their start offsets must only be older than the snapshot,
+	// Queues take no part in transactions. Their states must only be older than the snapshot,
 	// so that no unfinished record is skipped.
 	queues, err := k.opt.Queues(ctx)
 	if err != nil {

@@ -72,3 +72,15 @@ func sourceError(err error) error {
 	}
 	return err
 }
+
+// IsMoldau reports whether a broker belongs to a cluster that takes snapshots, even if it refuses them.
+func IsMoldau(ctx context.Context, broker kmsg.Requestor) (bool, error) {
+	_, err := adminop.DescribeSource.Call(ctx, broker.Request, mirrorctl.Selection{})
+	switch {
+	case errors.Is(err, adminop.ErrUnsupported):
+		return false, nil
+	case err == nil, errors.As(err, new(*adminop.Error)):
+		return true, nil
+	}
+	return false, err
+}
