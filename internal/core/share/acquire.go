@@ -113,7 +113,8 @@ func (p *Partition) deliverable(sc *Scan) iter.Seq2[span, moldau.Offset] {
 	return func(yield func(span, moldau.Offset) bool) {
 		for _, x := range sc.extents {
 			for s := range p.within(x.first, x.end) {
-				isDeliverable := x.hasRecords && s.isExamined && p.isReady(&s)
+				isPassed := sc.skipsStuck && s.isStuck()
+				isDeliverable := x.hasRecords && s.isExamined && p.isReady(&s) && !isPassed
 				if isDeliverable && !yield(s, x.batchEnd) {
 					return
 				}

@@ -32,6 +32,8 @@ type Partition struct {
 	now         time.Duration    // since loadedAt; never decreases
 	clusterTime moldau.Timestamp // now, for comparisons with record timestamps and stored times
 
+	stuckTurnAt time.Duration // until then, stuck records are delivered only if no others are ready
+
 	logStart      moldau.Offset
 	logEnd        moldau.Offset          // the log end at Load, or the highest high watermark since
 	logEpochs     []staterecord.LogEpoch // stored, so that the next leader can detect a truncated log

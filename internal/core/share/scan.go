@@ -29,6 +29,7 @@ type Scan struct {
 	Aborted []AbortedTxn
 
 	settings   scanSettings  // the group's at NextRead; Acquire ignores the scan if they change
+	skipsStuck bool          // other records go first
 	wanted     int64         // the number of records to acquire
 	until      moldau.Offset // where they end, if every offset has a record
 	keysFrom   moldau.Offset // the keys of earlier records are known or not needed

@@ -17,6 +17,10 @@ const (
 	stuckWaitMin = time.Second
 	stuckWaitMax = 15 * time.Minute // above the delay with which supervisors restart a process
 	handBacksMax = 20               // enough to reach stuckWaitMax
+
+	// passingFactor is how much longer the other records go first than a failed delivery of a stuck
+	// record has taken. Stuck records therefore get a tenth of a busy consumer's time.
+	passingFactor = 9
 )
 
 func (s *status) isStuck() bool { return s.handBacks >= stuckAfter }
@@ -35,6 +39,9 @@ func (s *status) failures() int {
 func (p *Partition) handBack(s *span) {
 	p.markUnwritten()
 	p.stats.HandedBack += s.size()
+	if s.isStuck() {
+		p.letOthersPass(s)
+	}
 	s.unlock()
 	if s.deliveryCount < p.config.DeliveryLimit {
 		return
@@ -48,11 +55,20 @@ func (p *Partition) handBack(s *span) {
 
 // keepFailed grants the last delivery again, after a growing wait.
 func (p *Partition) keepFailed(s *span) {
+	p.letOthersPass(s)
 	s.unlock()
 	s.cause = 0
 	s.deliveryCount = p.config.DeliveryLimit - 1
 	s.handBacks = min(max(s.handBacks+1, stuckAfter), handBacksMax)
 	s.due = p.dueIn(p.retryWait(&s.status))
+}
+
+// letOthersPass must be called before a failed delivery of stuck records is unlocked. A delivery that
+// succeeds costs no turn, so the records recover at full speed after an outage.
+func (p *Partition) letOthersPass(s *span) {
+	if s.isSent() {
+		p.stuckTurnAt = max(p.stuckTurnAt, p.now+passingFactor*(p.now-s.sent.sentAt))
+	}
 }
 
 // retryWait returns how long records wait after a delivery that did not succeed, at most.

@@ -18,6 +18,7 @@ type summary struct {
 
 	// These are numbers of offsets.
 	ready       int64
+	readyStuck  int64 // those of ready that are stuck
 	locked      int64
 	archiving   int64
 	deadLetters int64 // those of archiving whose dead letters may be produced
@@ -73,6 +74,9 @@ func (sum *summary) addSpan(s *span, start moldau.Offset) {
 	if s.isStuck() {
 		sum.stuck += s.size()
 	}
+	if s.isStuck() && s.isReady() {
+		sum.readyStuck += s.size()
+	}
 	if s.isHeld {
 		sum.held += s.size()
 	}
@@ -83,6 +87,7 @@ func (sum *summary) add(other *summary) {
 	sum.deadline = earlier(sum.deadline, other.deadline)
 	sum.firstUnexamined = min(sum.firstUnexamined, other.firstUnexamined)
 	sum.ready += other.ready
+	sum.readyStuck += other.readyStuck
 	sum.locked += other.locked
 	sum.archiving += other.archiving
 	sum.deadLetters += other.deadLetters

@@ -122,7 +122,17 @@ func (s *status) forgetExamination() {
 // acquire anything until the partition changes. The log may not have reached sc.Offset yet.
 func (p *Partition) NextRead(now time.Time, maxRecords int32, sc *Scan) bool {
 	p.Tick(now)
+	if p.total.readyStuck > 0 && p.now < p.stuckTurnAt {
+		if p.planRead(maxRecords, sc, true /* skipsStuck */) && sc.Offset < p.logEnd {
+			return true
+		}
+	}
+	return p.planRead(maxRecords, sc, false /* skipsStuck */)
+}
+
+func (p *Partition) planRead(maxRecords int32, sc *Scan, skipsStuck bool) bool {
 	p.resetScan(sc)
+	sc.skipsStuck = skipsStuck
 	if p.config.IsPaused {
 		return false
 	}
@@ -133,7 +143,8 @@ func (p *Partition) NextRead(now time.Time, maxRecords int32, sc *Scan) bool {
 	room, _ := p.windowLimits() // the part of the window that earlier spans have not used
 	for i, pg := range p.pages {
 		hasUnknownKeys := p.config.KeyOrder && pg.firstUnexamined != endless
-		if pg.ready == 0 && !hasUnknownKeys && i < len(p.pages)-1 {
+		hasNoneReady := pg.ready == 0 || (skipsStuck && pg.ready == pg.readyStuck)
+		if hasNoneReady && !hasUnknownKeys && i < len(p.pages)-1 {
 			room -= p.weigh(pg.usage)
 			continue
 		}
@@ -196,6 +207,8 @@ func (p *Partition) extendRead(sc *Scan, s *span, room, limit int64) {
 	// read must therefore decode the keys from the first unexamined record on.
 	if !s.isFinished() && !s.isExamined && p.config.KeyOrder {
 		sc.keysFrom = min(sc.keysFrom, s.first)
+	} else if sc.skipsStuck && s.isStuck() {
+		return
 	}
 	first := min(max(s.first, sc.SkipBelow), s.end) // the first offset of s that the caller can read
 	worthwhile := p.worthReading(s, room) - int64(first-s.first)
