@@ -21,8 +21,8 @@ var authorizationKeys = []keyDef{
 	{"allow.everyone.if.no.acl.found", TypeBoolean, "false", anyValue, static, implemented,
 		"Whether every principal may access a resource that has no ACLs; otherwise only super users may."},
 	{"authorizer.class.name", TypeString, "", anyValue, static, implemented,
-		"Set it to " + StandardAuthorizer + " to enforce ACLs; empty allows every request. " +
-			"A node of a cluster that has enforced ACLs does not start without this key. Java plug-ins are not loaded."},
+		"Set it to " + StandardAuthorizer + " to enforce ACLs; " +
+			"empty allows every request, and must be explicit in a cluster with ACLs."},
 	{"moldau.audit.log.file", TypeString, "", anyValue, static, implemented,
 		"File for the audit log, with one JSON object per line; empty writes audit events to the node's log."},
 	{"moldau.audit.log.file.bytes", TypeLong, "104857600", atLeast(65536), static, implemented,

@@ -43,7 +43,7 @@ func JoiningTopics(im *metadata.Image, mirror string) (names []string) {
 
 func isJoining(t *metadata.Topic, s *staterecord.MirrorSnapshot) bool {
 	m := t.Mirror
-	isFollowed := m.ReadOnly() && !m.Failover && !mirrortask.IsDetached(m.Stopped)
+	isFollowed := m.ReadOnly() && !m.Failover && m.Stopped == ""
 	isNew := m.Snapshot != nil && len(m.Snapshot.Partitions) == 0 // a failover empties it
 	return s != nil && isFollowed && !isNew && !slices.Contains(s.Topics, t.Name)
 }

@@ -280,6 +280,7 @@ func TestRecreatedTopicIsLeftOut(t *testing.T) {
 	s.commit("a", "b")
 	outdated := s.im.Topic("b").Mirror.MirrorTopic
 	outdated.SourceTopicID = topicID("an earlier b")
+	outdated.Stopped = "source-recreated"
 	s.apply(&outdated)
 	s.commit("a", "b")
 	if got, ok := s.im.Topic("b").Mirror.PartitionSnapshot(0); ok {

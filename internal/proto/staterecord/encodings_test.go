@@ -37,6 +37,7 @@ func TestEncodings(t *testing.T) {
 			ReplaceShare, SummarizeShare, CreateShare, InspectShare, ImportShare}),
 		"ResourceType values": fmt.Appendf(nil, "%d", []ResourceType{QuorumResource, OwnerResource,
 			StaticUsersResource, RevokedResource, RegistryResource, BackupResource}),
+		"AuthorizerResource": fmt.Appendf(nil, "%d", AuthorizerResource),
 	}
 	for typ, kind := range recordTypes {
 		r := kind.newRecord()
