@@ -50,7 +50,8 @@ type Env struct {
 	ConfirmedBy ident.BrokerID
 	// QuorumReplicas are the voters and the current observers of the metadata quorum.
 	QuorumReplicas []ident.BrokerID
-	// NowMs is the cluster's time in Unix milliseconds. Only DeleteTopics and RestoreTopic need it.
+	// NowMs is the cluster's time in Unix milliseconds. Only the creation, deletion and
+	// restoration of topics need it.
 	NowMs int64
 	// IsEmpty, if not nil, reports whether a topic is known to have no records.
 	IsEmpty func(*metadata.Topic) bool

@@ -183,6 +183,7 @@ func addMirrorTopic(
 		value := c.Configs[name]
 		req.Configs = append(req.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: name, Value: &value})
 	}
+	env.NowMs = now.UnixMilli()
 	creator := topicCreator{im: im, env: env, placer: placer}
 	created, apiErr := creator.create(&req, 1 /* occurrences */)
 	if apiErr != nil {

@@ -80,7 +80,7 @@ func (a *attacher) run() *apiError {
 		return nil
 	}
 	if a.im.TopicByID(a.req.TopicID) == nil {
-		a.add(topicRecords(a.topic.Topic, a.req.TopicID, configs)...)
+		a.add(topicRecords(staterecord.Topic{Name: a.topic.Topic, ID: a.req.TopicID}, configs)...)
 	}
 	if apiErr := a.addPartitions(); apiErr != nil {
 		return apiErr

@@ -74,9 +74,8 @@ func (r *topicRestorer) run() *apiError {
 	if t.Restoration != nil {
 		r.restoration.Truncations = slices.Clone(t.Restoration.Truncations)
 	}
-	recs := topicRecords(t.Name, t.ID, configs)
-	recs[0] = &staterecord.Topic{Name: t.Name, ID: t.ID, Restoration: &r.restoration}
-	r.recs = append(r.recs, recs...)
+	restored := staterecord.Topic{Name: t.Name, ID: t.ID, Restoration: &r.restoration, CreatedMs: t.CreatedMs}
+	r.recs = append(r.recs, topicRecords(restored, configs)...)
 	for n := range r.restoration.Partitions {
 		r.recs = append(r.recs, r.restorePartition(n))
 	}
@@ -124,8 +123,8 @@ func (r *topicRestorer) mergeConfigs() (map[string]string, *apiError) {
 		return nil, apiErr
 	}
 	// The replicas would not see this as a change, and so would set nothing aside.
-	before := preview(r.im, topicRecords(name, id, r.deleted.Configs))
-	after := preview(r.im, topicRecords(name, id, configs))
+	before := preview(r.im, topicRecords(staterecord.Topic{Name: name, ID: id}, r.deleted.Configs))
+	after := preview(r.im, topicRecords(staterecord.Topic{Name: name, ID: id}, configs))
 	shortenings := Shortenings(before, after, metadata.Resource{Type: staterecord.TopicResource, Name: name})
 	if len(shortenings) > 0 {
 		return nil, apiErrorf(errcode.InvalidConfig, "%s would delete more records than with %s=%s: "+

@@ -44,6 +44,8 @@ type classicGroup struct {
 	// unowned counts the partitions that the last rebalance has revoked without assigning them. The
 	// next one reports to operators how long they had no consumer.
 	unowned []pausedPartitions
+
+	evicted eviction // of members whose topic was replaced
 }
 
 // pendingMember is a member ID that was issued to a client that has yet to join with it.
@@ -142,6 +144,9 @@ func (c *classicGroup) replay(v *kmsg.GroupMetadataValue) {
 			m = before[at]
 		}
 		m.replay(stored, c.protocol)
+		if c.protocolType == consumerProtocolType {
+			m.replayTopics(stored, v.CurrentStateTimestamp)
+		}
 		c.members = append(c.members, m)
 	}
 	c.state = Stable
@@ -163,7 +168,12 @@ func (op classicOp) persistGroup(assignments map[string][]byte) {
 		v.Leader = new(op.leader)
 	}
 	for _, m := range op.members {
-		v.Members = append(v.Members, m.toRecord(op.protocol, assignments[m.id]))
+		stored := m.toRecord(op.protocol, assignments[m.id])
+		if op.protocolType == consumerProtocolType {
+			v.Version = groupTagsVersion
+			stored.UnknownTags.Set(memberTopicsTag, m.encodeTopics(op.cluster, stored.Assignment))
+		}
+		v.Members = append(v.Members, stored)
 	}
 	op.out.IsLarge = true
 	op.appendRecord(&GroupMetadataRecord{ID: op.id, Value: &v})

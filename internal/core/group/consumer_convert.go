@@ -42,6 +42,7 @@ func (op *consumerOp) upgradeFromClassic() *rejection {
 		if err != nil {
 			return rejectf(errcode.GroupIDNotFound, "cannot upgrade classic group %s: member %s: %v", op.id, m.id, err)
 		}
+		info.JoinedMs = m.joinedMs
 		op.write(staterecord.ConsumerMemberKind, m.id, info)
 		op.write(staterecord.TargetAssignmentKind, m.id, targetRecordOf(assigned))
 		current := &staterecord.CurrentAssignment{Epoch: classic.generation, Previous: classic.generation}

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"maps"
 	"reflect"
 	"slices"
@@ -158,6 +159,7 @@ func (op *consumerOp) replaceStaticMember(old *consumer, id string) {
 	overwritten := op.working.members[id]
 	op.removeRecords(old) // keeps the topics that its regex matches, because the successor inherits it
 	inherited := *old.ConsumerMember
+	inherited.JoinedMs = op.now.UnixMilli()
 	op.write(staterecord.ConsumerMemberKind, id, &inherited)
 	op.write(staterecord.TargetAssignmentKind, id, targetRecordOf(old.target))
 	// The epochs stay 0, as for any joining member.
@@ -241,6 +243,7 @@ func (op *consumerOp) updateMemberFromHeartbeat(id string, hb *Heartbeat) (chang
 // writeMember writes the member's record if it is new or modified, and deletes a regex that has
 // lost its last subscriber. It reports whether the subscription changed.
 func (op *consumerOp) writeMember(id string, before, updated *staterecord.ConsumerMember) (changed bool) {
+	updated.JoinedMs = cmp.Or(before.JoinedMs, op.now.UnixMilli())
 	if op.working.members[id] == nil || !reflect.DeepEqual(before, updated) {
 		op.write(staterecord.ConsumerMemberKind, id, updated)
 	}

@@ -28,7 +28,7 @@ func (h *harness) setTopic(name string, partitions int) {
 	switch {
 	case t == nil:
 		id := ident.TopicID{15: byte(h.cluster.Offset() + 2)}
-		recs = append(recs, &staterecord.Topic{Name: name, ID: id})
+		recs = append(recs, &staterecord.Topic{Name: name, ID: id, CreatedMs: h.now.UnixMilli()})
 		for p := range partitions {
 			recs = append(recs, &staterecord.Partition{Partition: int32(p), TopicID: id})
 		}

@@ -69,7 +69,9 @@
 // Committed offsets belong to the group regardless of its protocol. Transactional offset commits
 // stay pending until the transaction's marker is replayed (txn_offsets.go). Offsets are deleted
 // when their retention expires or their topic is deleted, but outlive the default retention while
-// their logs have them (overdue.go). Added partitions start at 0 (added_partitions.go).
+// their logs have them (overdue.go). Added partitions start at 0 (added_partitions.go), and so do
+// topics that are newer than a subscriber (new_topics.go). A position in a deleted topic never
+// counts for its successor (replaced_topics.go).
 //
 // # Reads
 //

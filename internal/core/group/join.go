@@ -157,6 +157,10 @@ func (j *joinOp) joinWithMemberID() errcode.Code {
 	switch {
 	case j.state == Empty:
 		return errcode.UnknownMemberID
+	case m.hasReplacedTopic(j.cluster):
+		j.evict(m) // returning an error would discard its records
+		j.reply(j.to, &kmsg.JoinGroupResponse{ErrorCode: int16(errcode.UnknownMemberID), MemberID: id, Generation: -1})
+		return errcode.None
 	// The leader of a stable group is excluded, because it rejoins in order to request a rebalance.
 	case j.state == Completing && isUnchanged, j.state == Stable && isUnchanged && m.id != j.leader:
 		// The member lost its response, or rejoined without a change. Return the current generation
@@ -177,7 +181,7 @@ func (j *joinOp) joinWithMemberID() errcode.Code {
 
 // addMember adds the sender as a new member and starts or continues a rebalance.
 func (j *joinOp) addMember(id string) {
-	m := &member{id: id, instance: j.req.InstanceID, isNew: true}
+	m := &member{id: id, instance: j.req.InstanceID, isNew: true, joinedMs: j.evicted.joinTime(j.now)}
 	m.updateFromJoin(j.client, j.req)
 	m.expires = j.now.Add(newMemberJoinTimeout)
 	if len(j.members) == 0 {
@@ -219,6 +223,8 @@ func (j *joinOp) replaceStaticMember(m *member, id string) {
 	})
 	j.failSync(m, errcode.FencedInstanceID)
 	m.id = id
+	m.joinedMs = j.now.UnixMilli()
+	m.topics = nil // the new process has no positions
 	if wasLeader {
 		j.leader = id
 	}

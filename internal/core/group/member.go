@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // Client identifies the sender of a request by its client ID and host.
@@ -22,6 +23,10 @@ type member struct {
 	sessionTimeout, rebalanceTimeout time.Duration
 	protocols                        []protocol // in order of preference
 	assignment                       []byte
+	// joinedMs is when the client joined, in Unix milliseconds. topics has the ID that each topic of
+	// the assignment had when the member got it, or zero if the coordinator did not know the topic yet.
+	joinedMs int64
+	topics   map[string]ident.TopicID
 
 	// expires is the session deadline. It is not enforced while the member awaits a response,
 	// unless the member is new.

@@ -201,10 +201,13 @@ func (gs *Groups) CommitOffsets(now time.Time, to rsm.Ticket, c *Commit) Output 
 		records := make([]OffsetCommitRecord, len(c.Offsets))
 		values := make([]kmsg.OffsetCommitValue, len(c.Offsets))
 		commitErr := cmp.Or(op.membership().validateCommit(op, c), c.checkSize())
+		isForPredecessor := op.predecessorCheck(c.Member)
 		for i, o := range c.Offsets {
 			switch {
 			case commitErr != errcode.None:
 				codes[i] = commitErr
+			case isForPredecessor(o):
+				codes[i] = errcode.UnknownTopicOrPartition
 			case len(o.Metadata) > op.cfg.OffsetMetadataBytesMax:
 				codes[i] = errcode.OffsetMetadataTooLarge
 			default:
@@ -349,13 +352,14 @@ func (gs *Groups) fetch(f *Fetch, g groupView, stored offsets) FetchResult {
 	// Most fetches find all their offsets, and so need no pass over those of the group.
 	var added addedPartitions
 	hasSearched := false
+	fresh := newTopics{cluster: gs.cluster, members: g.membership}
 	for _, tp := range r.Partitions {
 		o, ok := stored.lookUp(gs.cluster, tp)
 		if !ok && !hasSearched {
 			added = stored.addedPartitions(gs.cluster, nil /* ignored */)
 			hasSearched = true
 		}
-		if !ok && added.contains(tp) {
+		if !ok && (added.contains(tp) || fresh.contains(tp)) {
 			o, ok = startOffset(), true
 		}
 		code := errcode.None

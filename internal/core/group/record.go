@@ -82,6 +82,7 @@ const (
 	offsetEpochVersion  = 3 // the first with a leader epoch
 	offsetExpiryVersion = 1 // for commits that specify a retention time
 	groupValueVersion   = 3
+	groupTagsVersion    = 4 // for a group of consumers, whose members have a tagged field
 )
 
 // These tagged fields of an offset's value are not Apache Kafka's. The first releases skip the last two.
@@ -90,6 +91,10 @@ const (
 	overdueTag       = 10001 // the byte 1, if the offset was kept at the end of its retention
 	firstCountTag    = 10002 // Offset.firstCount, as a uint16
 )
+
+// memberTopicsTag is a tagged field of a classic member that Apache Kafka does not have. It holds when
+// the member joined, as an int64, and the ID of each topic in its assignment.
+const memberTopicsTag = 10000
 
 // StringBytesMax is the longest string that fits in a record key or in a classic group's value,
 // which use int16 lengths. A longer string would be silently truncated and make the record

@@ -151,6 +151,9 @@ func (c *classicGroup) heartbeat(op *groupOp, req *kmsg.HeartbeatRequest) errcod
 		return errcode.IllegalGeneration
 	case c.state == Empty:
 		return errcode.UnknownMemberID
+	case m.hasReplacedTopic(op.cluster):
+		op.classicOp().evict(m)
+		return errcode.UnknownMemberID
 	}
 	m.renewSession(op.now)
 	if c.state == Preparing {

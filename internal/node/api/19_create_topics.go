@@ -49,6 +49,8 @@ func createTopics(h *Handlers, c *server.Call, req *kmsg.CreateTopicsRequest) se
 	mutations := h.newMutationMeter(c, quotaErrorVersion)
 	env.AdmitMutation = mutations.admit
 	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.CreateTopicsResponse, []staterecord.Record) {
+		now, _ := h.Controller.Now(head) // a creation does not wait for a second clock
+		env.NowMs = now.UnixMilli()
 		resp, recs := controller.CreateTopics(head, req, env)
 		resp.ThrottleMillis = mutations.throttleMillis()
 		for i := range resp.Topics {

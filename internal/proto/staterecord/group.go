@@ -188,6 +188,7 @@ type ConsumerMember struct {
 	RebalanceTimeoutMs   int32
 	Assignor             *string        // preferred server-side assignor
 	Classic              *ClassicMember // nil unless the member uses the classic protocol
+	JoinedMs             int64          // in Unix milliseconds, or 0 if unknown; Moldau only
 }
 
 // ClassicMember holds the JoinGroup fields of a consumer group member that uses the classic
@@ -215,7 +216,10 @@ func (m *ConsumerMember) fields(c *codec) {
 	c.nullableString(&m.Expression)
 	int32Field(c, &m.RebalanceTimeoutMs)
 	c.nullableString(&m.Assignor)
-	c.tags(tag{0, true, m.classicFields}) // always written: without it, Kafka assumes a classic member
+	c.tags(
+		tag{0, true, m.classicFields}, // always written: without it, Kafka assumes a classic member
+		tag{moldauTag, m.JoinedMs != 0, func(c *codec) { int64Field(c, &m.JoinedMs) }},
+	)
 }
 
 func (m *ConsumerMember) classicFields(c *codec) {

@@ -114,7 +114,11 @@ type Topic struct {
 	ID   ident.TopicID
 	// Restoration is set if the topic was deleted and has been restored. Moldau only.
 	Restoration *Restoration
+	// CreatedMs is when the topic was created, in Unix milliseconds, or 0 if that is unknown. Moldau only.
+	CreatedMs int64
 }
+
+const createdTag = moldauTag + 2
 
 // Type is TopicType.
 func (*Topic) Type() Type { return TopicType }
@@ -129,6 +133,7 @@ func (t *Topic) fields(c *codec) {
 			}
 			t.Restoration.fields(c)
 		}},
+		tag{createdTag, t.CreatedMs != 0, func(c *codec) { int64Field(c, &t.CreatedMs) }},
 	)
 }
 

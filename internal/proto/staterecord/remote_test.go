@@ -14,7 +14,7 @@ func remoteSamples() []Message {
 		&RemoteLog{change, 16, true, false}, &RemoteLog{Staged: true},
 		&RemoteTombstone{idA, "t", []int64{0, 9}}, &RemoteTombstone{Name: "t"},
 		&RemoveRemoteTombstone{idB},
-		&RemoveTopic{idA, 1}, &Topic{"t", idA, &Restoration{1, 2, 3, 4, []Truncation{{5, 6, 7}}}},
+		&RemoveTopic{idA, 1}, &Topic{"t", idA, &Restoration{1, 2, 3, 4, []Truncation{{5, 6, 7}}}, 8},
 		&AttachRemoteLogs{idA, []AttachedPartition{{1, 2, 3}}},
 		&RegistrySchema{".c", 1, idA, SchemaContent{"AVRO", `"int"`, []SchemaReference{{"n", "s", 2}}, "{}"}},
 		&RegistrySchema{SchemaContent: SchemaContent{References: make([]SchemaReference, 50)}},
