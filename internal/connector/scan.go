@@ -16,9 +16,9 @@ const (
 	scanWaitMax  = 500 * time.Millisecond
 )
 
-// HasEveryOffset reports whether the log has a record or a marker at each offset from start to end,
+// hasEveryOffset reports whether the log has a record or a marker at each offset from start to end,
 // whether committed or aborted.
-func (r *Runner) HasEveryOffset(
+func (r *Runner) hasEveryOffset(
 	ctx context.Context, topic string, partition int32, start, end int64,
 ) (bool, error) {
 	next := start

@@ -191,6 +191,7 @@ func (r *localReplica) tryRespond(f *waitingFetch, expired bool) bool {
 		HighWatermark:      result.HighWatermark,
 		LogStart:           result.LogStartOffset,
 		CompactionRemovals: result.CompactionRemovals,
+		Tombstones:         result.Tombstones,
 		Records:            r.copyRecords(result),
 		Diverging:          result.Diverging,
 		DivergingEpoch:     result.DivergeEpoch,

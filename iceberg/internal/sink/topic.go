@@ -64,16 +64,19 @@ func (s *session) checkPosition(ctx context.Context) error {
 
 // checkTombstones finds out whether compaction may have removed deletions while the sink was down.
 func (s *session) checkTombstones(ctx context.Context) error {
-	if !s.Upsert || s.topic.TombstoneLifetime == 0 || time.Since(s.next.Time) < s.topic.TombstoneLifetime {
+	if !s.Upsert || s.topic.TombstoneLifetime == 0 {
 		return nil
 	}
 	for partition, at := range s.next.Partitions {
-		end := s.topic.Partitions[partition].Stable
-		if at.Next >= end {
-			continue
-		}
-		isComplete, err := s.runner.HasEveryOffset(ctx, s.Topic, partition, at.Next, end)
-		if err == nil && !isComplete {
+		isMissed, err := s.runner.HasMissedDeletion(ctx, s.kafka, connector.Unread{
+			Topic:     s.Topic,
+			Partition: partition,
+			Start:     at.Next,
+			End:       s.topic.Partitions[partition].Stable,
+			Since:     s.next.Time,
+			IsOverdue: time.Since(s.next.Time) >= s.topic.TombstoneLifetime,
+		})
+		if isMissed {
 			err = s.noteGap("the table may miss deletions, because %s-%d was compacted beyond offset %d "+
 				"and the last commit is older than delete.retention.ms", s.Topic, partition, at.Next)
 		}

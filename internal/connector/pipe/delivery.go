@@ -122,6 +122,7 @@ func (b *batch) restrictCommit(req *kmsg.TxnOffsetCommitRequest) error {
 			r := last[topicPartition{topic.Topic, p.Partition}]
 			p.Offset = r.Offset + 1
 			p.LeaderEpoch = r.LeaderEpoch
+			p.Metadata = new(b.metadata(r.Topic, r.Partition))
 		}
 	}
 	isEmpty := func(t kmsg.TxnOffsetCommitRequestTopic) bool { return len(t.Partitions) == 0 }
@@ -171,5 +172,15 @@ func (r relay) commit(ctx context.Context, b *batch) (bool, error) {
 	if err := r.rejects.produce(ctx, r.source, b.rejects); err != nil {
 		return false, err
 	}
-	return true, r.source.CommitRecords(ctx, b.last...)
+	return true, r.source.CommitRecords(kgo.PreCommitFnContext(ctx, b.addMetadata), b.last...)
+}
+
+func (b *batch) addMetadata(req *kmsg.OffsetCommitRequest) error {
+	for _, topic := range req.Topics {
+		for i := range topic.Partitions {
+			p := &topic.Partitions[i]
+			p.Metadata = new(b.metadata(topic.Topic, p.Partition))
+		}
+	}
+	return nil
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/connector"
 	"github.com/moldau/moldau/internal/kit/humanize"
@@ -131,6 +132,9 @@ func (p *Pipe) begin(ctx context.Context, cl *admin.Client, s starts) error {
 			return p.lostRecordsError(next.Topic, next.Partition)
 		}
 	}
+	if err := p.guardDeletions(ctx, cl, s); err != nil {
+		return err
+	}
 	p.checkGrowth(s.committed, s.bounds.End)
 	if err := p.commitStarts(ctx, cl, s); err != nil {
 		return err
@@ -140,6 +144,23 @@ func (p *Pipe) begin(ctx context.Context, cl *admin.Client, s starts) error {
 	}
 	p.hasStarted = true
 	return nil
+}
+
+// guardDeletions checks that the pipe has missed no deletion, unless it passes none on as such.
+func (p *Pipe) guardDeletions(ctx context.Context, cl *admin.Client, s starts) error {
+	if p.options.DropsTombstones || p.options.Mode == Events {
+		return nil
+	}
+	p.deletions = p.runner.NewDeletionGuard(cl.Kafka, p.group())
+	ends := map[moldau.TopicPartition]int64{}
+	for _, next := range s.committed.ToSortedList("" /* group */) {
+		end := s.bounds.End[next.Topic][next.Partition]
+		if p.stops != nil {
+			end = min(end, p.stops[next.Topic][next.Partition])
+		}
+		ends[moldau.TopicPartition{Topic: next.Topic, Partition: next.Partition}] = end
+	}
+	return p.deletions.Check(ctx, ends)
 }
 
 func (p *Pipe) lostRecordsError(topic string, partition int32) error {

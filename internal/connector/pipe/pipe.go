@@ -79,6 +79,8 @@ type Pipe struct {
 	fetchSizer      fetchSizer
 	hasLargeRecords bool // see errLargeRecord
 
+	deletions *connector.DeletionGuard // of the current session
+
 	recentKeys  recentKeys
 	isOvertaken map[string]bool // the topics in which recentKeys has found a key
 }

@@ -39,7 +39,8 @@ type batch struct {
 	outputs, rejects []kgo.Record
 	last             []*kgo.Record // of each partition, the last record that is processed
 	counts           map[string]count
-	failure          error // ends the pipe once the batch is committed
+	metadata         func(topic string, partition int32) string // of the offsets
+	failure          error                                      // ends the pipe once the batch is committed
 }
 
 func (b *batch) resultBytes() (n int64) {
@@ -109,6 +110,9 @@ func (s *session) deliver(ctx context.Context, fetches kgo.Fetches) (*batch, err
 			s.runner.Log.Warn("cannot compare this pipe with the others", "error", err)
 		}
 	}
+	if err := s.deletions.CheckPoll(ctx, fetches); err != nil {
+		return nil, err
+	}
 	b, err := s.process(ctx, fetches)
 	if err != nil {
 		return nil, err
@@ -148,6 +152,7 @@ func (p *Pipe) explainFetchError(failed kgo.FetchError) error {
 // process transforms the fetched records, up to the first that stops the pipe.
 func (s *session) process(ctx context.Context, fetches kgo.Fetches) (b *batch, err error) {
 	b = &batch{outputs: make([]kgo.Record, 0, fetches.NumRecords()), counts: map[string]count{}}
+	b.metadata = s.deletions.Metadata
 	now := time.Now()
 	fetches.EachPartition(func(p kgo.FetchTopicPartition) {
 		if err == nil && b.failure == nil {

@@ -146,6 +146,8 @@ type FetchResponse struct {
 	DivergingEpoch     ident.LeaderEpoch
 	DivergingEnd       moldau.Offset
 	CompactionRemovals CompactionRemovals // of the leader's log
+	// Tombstones is the value of wire.TombstonesTag, or nil.
+	Tombstones []byte
 	// Written is the time by which the leader had got the records, or 0 if they are new.
 	Written moldau.Timestamp
 	// Records holds batches, of which the last may be incomplete.

@@ -17,7 +17,8 @@ package api
 // first, and uses a segment's record timestamps (Kafka used the file's modification time); v4 adds
 // leader epochs; v10 a timeout for remote lookups.
 // Differs from Apache: With tagged field 10400 on a partition, -1 leaves out the transaction markers
-// at the end of the log.
+// at the end of the log. With tagged field 10401, the response says which tombstones compaction has
+// removed.
 
 import (
 	"context"
@@ -212,6 +213,9 @@ func (ol *offsetLookup) run(ctx context.Context) kmsg.ListOffsetsResponseTopicPa
 			return offsetsError(ol.req.Partition, errcode.NotLeaderOrFollower)
 		}
 		out := offsetsError(ol.req.Partition, errcode.None)
+		if wire.TaggedField(&ol.req.UnknownTags, wire.TombstonesTag) != nil {
+			out.UnknownTags.Set(wire.TombstonesTag, log.RemovedTombstones().Encode())
+		}
 		tiers := p.Tiers(log) // a view of the local and the remote log
 		var match commitlog.TimestampAndOffset
 		var found bool

@@ -125,6 +125,7 @@ func (f *fetchOp) writePartition(
 		// Not in Kafka: tells a follower up to where compaction has removed tombstones and markers.
 		CompactionRemovals: wire.CompactionRemovals(r.CompactionRemovals),
 		Written:            f.writtenFor(r),
+		Tombstones:         r.Tombstones,
 	}
 	if f.version < wire.FetchBatchesVersion {
 		out.Code = codeForOldFormat(r.Code)

@@ -314,6 +314,13 @@ func TestAbsentFollowerDoesNotKeepDeletedRecords(t *testing.T) {
 		if p.LastStableOffset() != p.HighWatermark() {
 			c.t.Errorf("the follower has an open transaction at offset %d", p.LastStableOffset())
 		}
+		c.stop(c.third)
+		c.start(c.third)
+		c.awaitISR("t", 0, 3)
+		const tombstoneEnd = 5 // after three records, a marker and the tombstone
+		if removed := c.replica(c.third).Log().RemovedTombstones(); removed.End != tombstoneEnd || removed.KnownFrom > 0 {
+			c.t.Errorf("the copy reports the removed tombstones %+v", removed)
+		}
 	})
 }
 

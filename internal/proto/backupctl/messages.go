@@ -4,6 +4,7 @@ package backupctl
 import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/tombstone"
 )
 
 // Op is an operation of a session, which is the state of one backup on one broker. A session pins
@@ -116,6 +117,8 @@ type Log struct {
 	// FirstDirty is the first offset that has not been compacted, or 0 if unknown. Every transaction
 	// that began below it has ended below End.
 	FirstDirty moldau.Offset `json:"first_dirty,omitzero"`
+	// Tombstones are those that the log lacks. It is nil from earlier releases.
+	Tombstones *tombstone.Removed `json:"removed_tombstones,omitzero"`
 	// Error says why End is unknown. Temporary reports that a later attempt may succeed.
 	Error     string `json:"error,omitzero"`
 	Temporary bool   `json:"temporary,omitzero"`

@@ -46,6 +46,7 @@ type FetchResult struct {
 	Snapshot           *EpochEndOffset    // the metadata snapshot to fetch instead
 	CompactionRemovals CompactionRemovals // a Moldau extension for followers; omitted if it is zero
 	Written            moldau.Timestamp   // likewise; see WrittenTag
+	Tombstones         []byte             // likewise; see TombstonesTag
 }
 
 // CompactionRemovals describes the tombstones and markers that compaction has removed from the
@@ -150,7 +151,9 @@ func (r *FetchResponse) aborted(list []AbortedTransaction) {
 func (r *FetchResponse) partitionTags(p *FetchResult) {
 	n := 0
 	hasRemovals := p.CompactionRemovals != (CompactionRemovals{})
-	for _, set := range [...]bool{p.Diverging != nil, p.Leader != nil, p.Snapshot != nil, hasRemovals, p.Written != 0} {
+	for _, set := range [...]bool{
+		p.Diverging != nil, p.Leader != nil, p.Snapshot != nil, hasRemovals, p.Written != 0, p.Tombstones != nil,
+	} {
 		if set {
 			n++
 		}
@@ -181,6 +184,10 @@ func (r *FetchResponse) partitionTags(p *FetchResult) {
 	if p.Written != 0 {
 		r.tag(WrittenTag, 8)
 		r.int64(int64(p.Written))
+	}
+	if p.Tombstones != nil {
+		r.tag(TombstonesTag, len(p.Tombstones))
+		r.buf = append(r.buf, p.Tombstones...)
 	}
 }
 

@@ -111,6 +111,7 @@ type FetchedPartition struct {
 	Diverging               EpochEndOffset // EndOffset is -1 if the logs do not diverge
 	CompactionRemovals      CompactionRemovals
 	Written                 moldau.Timestamp // 0 if the records are new; see WrittenTag
+	Tombstones              []byte           // see TombstonesTag
 	Records                 []byte
 }
 
@@ -165,6 +166,8 @@ func readFetchedPartition(r *reader, topic ident.TopicID) FetchedPartition {
 			}
 		case WrittenTag:
 			p.Written = moldau.Timestamp(r.int64())
+		case TombstonesTag:
+			p.Tombstones = r.src[r.pos:] // openTag has limited the reader to the field
 		}
 		r.closeTag(outer, tag == divergingEpochTag || tag == removalsTag || tag == WrittenTag /* known */)
 	}

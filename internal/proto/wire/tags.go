@@ -46,6 +46,9 @@ const (
 	// FailureTag of a ShareFetch or ShareAcknowledge request says why the records which it rejects or releases
 	// have failed. It holds text for their dead letters.
 	FailureTag = 10099
+	// TombstonesTag of a partition in ListOffsets asks for a tombstone.Removed, and holds it in the response.
+	// A Fetch response has it for a follower that may be affected.
+	TombstonesTag = 10401
 )
 
 // The fields that add data to the requests between nodes.

@@ -10,6 +10,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/proto/tombstone"
 )
 
 // ErrTruncated aborts the compaction of a log that was truncated during the pass. The truncation
@@ -138,12 +139,13 @@ type Compaction struct {
 
 	// The second phase copies segs in groups, each of which becomes one segment. group and remaining
 	// are adjacent parts of segs.
-	group               []*segment      // the segments being copied
-	remaining           []*segment      // the segments after group
-	out                 *cleanedSegment // the segment that replaces group
-	groupBytesLeft      int64           // bytes of the group from the current batch on
-	removedDeletionsEnd moldau.Offset   // offset after the last tombstone or marker removed from group
-	skippedDirty        bool            // a group in the dirty range was skipped
+	group               []*segment        // the segments being copied
+	remaining           []*segment        // the segments after group
+	out                 *cleanedSegment   // the segment that replaces group
+	groupBytesLeft      int64             // bytes of the group from the current batch on
+	removedDeletionsEnd moldau.Offset     // offset after the last tombstone or marker removed from group
+	removedTombstones   tombstone.Removed // from group
+	skippedDirty        bool              // a group in the dirty range was skipped
 	// keepTombstones is set once the pass has left records in place without looking at them. Any
 	// later tombstone may delete one of them, and removing it would resurrect the key.
 	keepTombstones bool
@@ -402,6 +404,9 @@ func (l *Log) renameObsolete() error {
 // truncated. After a truncation the range may hold new records that the pass has not seen.
 func (c *Compaction) finish() (Stage, error) {
 	l := c.log
+	if err := l.saveTombstones(tombstonesFile{passEnd: c.end}); err != nil {
+		return Working, err
+	}
 	l.flushMu.Lock()
 	defer l.flushMu.Unlock()
 	if l.truncations.Load() == c.truncations && !c.skippedDirty {

@@ -3,6 +3,8 @@ package commitlog
 import (
 	"errors"
 	"io"
+
+	"github.com/moldau/moldau/internal/proto/tombstone"
 )
 
 // This file has the second phase of a Compaction. It divides the segments into groups that fit into
@@ -53,6 +55,7 @@ func (c *Compaction) beginGroup() error {
 	// This is the offset after the last tombstone or marker that is removed from the group. A
 	// follower below it has missed a deletion.
 	c.removedDeletionsEnd = 0
+	c.removedTombstones = tombstone.Removed{}
 	c.groupBytesLeft = 0
 	for _, s := range c.group {
 		c.groupBytesLeft += s.size
@@ -171,6 +174,9 @@ func (c *Compaction) endGroup() (Stage, error) {
 	c.out.aborted = c.txns.outputTxnIndex
 	if err := c.out.finish(); err != nil {
 		return Working, c.log.poisonUnlessTransient(WrapTransient(err))
+	}
+	if err := c.log.NoteRemovedTombstones(c.removedTombstones); err != nil {
+		return Working, err
 	}
 	c.stats.BytesWritten += c.out.size
 	c.stage = c.swapFiles

@@ -8,6 +8,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/proto/tombstone"
 )
 
 // This file decides which records and batches a Compaction retains. c.keys holds the latest offset of
@@ -107,6 +108,8 @@ func (c *Compaction) shouldRetainRecord(b record.Batch, rec record.KeyInfo) bool
 		return false
 	case rec.Tombstone && b.HasDeleteHorizon() && c.horizonPassed(b) && !c.keepTombstones:
 		c.removedDeletionsEnd = rec.Offset + 1
+		removed := tombstone.Removed{End: rec.Offset + 1, CleanedMs: c.cleanedMs(b)}
+		c.removedTombstones = c.removedTombstones.Union(removed)
 		return false
 	}
 	return true
@@ -116,6 +119,13 @@ func (c *Compaction) shouldRetainRecord(b record.Batch, rec record.KeyInfo) bool
 // passed.
 func (c *Compaction) horizonPassed(b record.Batch) bool {
 	return int64(b.BaseTimestamp()) <= c.opt.Now.UnixMilli()
+}
+
+// cleanedMs returns when a pass gave b its delete horizon. The timestamp of b corrects that if
+// delete.retention.ms has been raised since.
+func (c *Compaction) cleanedMs(b record.Batch) int64 {
+	horizon := int64(b.BaseTimestamp())
+	return max(horizon-c.cfg.DeleteRetentionMs, min(int64(b.MaxTimestamp()), horizon))
 }
 
 // deleteHorizon returns the delete horizon for tombstones and markers that have none yet.

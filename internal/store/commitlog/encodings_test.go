@@ -9,6 +9,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/proto/tombstone"
 	"github.com/moldau/moldau/internal/testkit/golden"
 )
 
@@ -42,7 +43,8 @@ func TestEncodings(t *testing.T) {
 		}
 	}
 	resumePoint := l.ResumePoint(1).section
-	if err := errors.Join(l.Close(), WriteTopicID(fsys, "/p", ident.TopicID{1})); err != nil {
+	noted := l.NoteRemovedTombstones(*golden.Sample[tombstone.Removed]())
+	if err := errors.Join(noted, l.Close(), WriteTopicID(fsys, "/p", ident.TopicID{1})); err != nil {
 		t.Fatal(err)
 	}
 	all := golden.Files(t, fsys, "/p")

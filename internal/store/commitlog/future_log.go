@@ -126,6 +126,9 @@ func (l *Log) FinishCopy(old *Log) error {
 	if l.End() != old.End() {
 		return fmt.Errorf("log %v ends at %d, and its copy at %d: %w", l.partition, old.End(), l.End(), ErrOutOfOrder)
 	}
+	if err := l.saveTombstones(old.tombstones.load()); err != nil {
+		return err
+	}
 	l.producers = old.producers.clone() // not counted against the limit: it replaces that of old
 	// Flushes and compactions must see the open transactions of the copied state.
 	l.publishFirstOpenTxn()

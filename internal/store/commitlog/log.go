@@ -90,6 +90,7 @@ type Log struct {
 	// which moves this log to another log directory, last read it: noOffset if the log was emptied,
 	// and nil if there was no truncation.
 	lowestTruncation atomic.Pointer[moldau.Offset]
+	tombstones       removedTombstones
 
 	// flushMu is held for the duration of a flush, a truncation or a file deletion, and guards the
 	// fields of this group. Appends do not take it.

@@ -150,6 +150,7 @@ func (l *Log) open(o Options) error {
 		return err
 	}
 	l.sharePath()
+	l.loadTombstones(files.names[tombstonesName], o.FirstDirty)
 	l.txnSizesStale.Store(!o.Clean) // if set, the next flush saves the sizes again
 	if report := r.report; report.Scanned > 0 || report.Reason != "" || len(report.Notes) > 0 {
 		l.recovery = &report // a copy, so that the recoverer and its buffers can be freed

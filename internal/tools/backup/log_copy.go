@@ -12,6 +12,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/node/replication/backupsession"
 	"github.com/moldau/moldau/internal/proto/backupctl"
+	"github.com/moldau/moldau/internal/proto/tombstone"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -66,6 +67,9 @@ func (c *creator) copyLog(
 			FirstDirty: from.FirstDirty,
 			Corruption: listing.Corruption,
 		},
+	}
+	if from.Tombstones != nil && (from.FirstDirty > 0 || *from.Tombstones != tombstone.Removed{}) {
+		l.partition.Tombstones = from.Tombstones
 	}
 	l.stopped, _ = c.src.(*stoppedBroker)
 	if err := copyFiles(&l, ctx); err != nil {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/tombstone"
 )
 
 // A repository has one subdirectory per backup. Each backup is self-contained, because shared files
@@ -83,6 +84,8 @@ type Partition struct {
 	// FirstDirty is the first offset that had not been compacted, or 0 if unknown. Every transaction
 	// that began below it has ended, even if compaction has removed its marker.
 	FirstDirty moldau.Offset `json:"first_dirty,omitzero"`
+	// Tombstones are those that the log lacks. Without it, any below FirstDirty may be missing.
+	Tombstones *tombstone.Removed `json:"removed_tombstones,omitzero"`
 	// Corruption is set if the log was corrupt and its files were copied verbatim. End is then the
 	// minimum offset that the log should reach.
 	Corruption string `json:"damage,omitempty"`

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,6 +21,7 @@ import (
 	"github.com/moldau/moldau/internal/node/control/formation"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/staterecord"
+	"github.com/moldau/moldau/internal/proto/tombstone"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
@@ -301,6 +303,12 @@ func (r *restorer) restorePartition(ctx context.Context, p Partition) error {
 	id, err := ident.ParseUUID(p.TopicID)
 	if err != nil {
 		return err
+	}
+	if p.Tombstones != nil || p.FirstDirty > 0 {
+		removed := cmp.Or(p.Tombstones, &tombstone.Removed{KnownFrom: p.FirstDirty})
+		if err := commitlog.WriteRemovedTombstones(fsys, to, *removed, p.FirstDirty); err != nil {
+			return err
+		}
 	}
 	// A corrupt log is not opened. The broker finds the corruption again, and an operator repairs
 	// it.

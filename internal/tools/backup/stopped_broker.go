@@ -19,6 +19,7 @@ import (
 	"github.com/moldau/moldau/internal/node/replication/backupsession"
 	"github.com/moldau/moldau/internal/proto/backupctl"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
 
@@ -142,6 +143,9 @@ func (s *stoppedBroker) open(e env.Env) error {
 				Start:      s.starts[tp],
 				End:        math.MaxInt64, // copy all batches
 				FirstDirty: s.firstDirty[tp],
+			}
+			if dir := s.partitionDirs[tp]; dir != "" {
+				log.Tombstones = new(commitlog.ReadRemovedTombstones(e.FS, dir, log.FirstDirty))
 			}
 			if absent[tp] {
 				log.Error = fmt.Sprintf("these directories of node %d have no replica; the brokers %v had one",

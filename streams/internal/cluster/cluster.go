@@ -12,6 +12,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/proto/tombstone"
 )
 
 // Cluster is a client of a Kafka-compatible cluster. It is safe for concurrent use.
@@ -58,6 +59,8 @@ type Cluster interface {
 	// LogStarts returns the log start offsets of partitions, with one request per leader. With an
 	// error, it returns those that it has got.
 	LogStarts(ctx context.Context, partitions []moldau.TopicPartition) (map[moldau.TopicPartition]moldau.Offset, error)
+	// RemovedTombstones returns those that compaction has removed from a partition, as far as the broker knows.
+	RemovedTombstones(ctx context.Context, p moldau.TopicPartition) (tombstone.Removed, error)
 	// Replication returns the state of the replicas of partitions.
 	Replication(ctx context.Context, partitions []moldau.TopicPartition) (map[moldau.TopicPartition]Replication, error)
 

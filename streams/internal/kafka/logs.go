@@ -12,6 +12,8 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/tombstone"
+	"github.com/moldau/moldau/internal/proto/wire"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
@@ -268,6 +270,15 @@ func (c *Cluster) LogStarts(
 	return starts, err
 }
 
+// RemovedTombstones sends a ListOffsets request to the leader.
+func (c *Cluster) RemovedTombstones(ctx context.Context, p moldau.TopicPartition) (tombstone.Removed, error) {
+	listed, err := c.listOffsets(ctx, []moldau.TopicPartition{p}, logStart)
+	if answer, ok := listed[p]; ok {
+		return answer.tombstones, nil
+	}
+	return tombstone.Unknown(), err
+}
+
 // topicID returns the ID of a topic according to the last metadata.
 func (c *Cluster) topicID(topic string) ident.TopicID {
 	c.mu.Lock()
@@ -278,8 +289,9 @@ func (c *Cluster) topicID(topic string) ident.TopicID {
 // listedOffset is the ListOffsets result for a partition. The latest offset has the leader's own
 // epoch.
 type listedOffset struct {
-	offset moldau.Offset
-	epoch  ident.LeaderEpoch
+	offset     moldau.Offset
+	epoch      ident.LeaderEpoch
+	tombstones tombstone.Removed // only with the log start offset
 }
 
 func (c *Cluster) listOffsets(
@@ -303,7 +315,11 @@ func (c *Cluster) listOffsets(
 					continue
 				}
 				partition := moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition}
-				offsets[partition] = listedOffset{moldau.Offset(p.Offset), ident.LeaderEpoch(p.LeaderEpoch)}
+				offsets[partition] = listedOffset{
+					offset:     moldau.Offset(p.Offset),
+					epoch:      ident.LeaderEpoch(p.LeaderEpoch),
+					tombstones: wire.RemovedTombstones(&p),
+				}
 			}
 		}
 		return failed
@@ -330,6 +346,9 @@ func newListOffsetsRequest(partitions []moldau.TopicPartition, kind offsetKind) 
 		for _, one := range all {
 			p := kmsg.NewListOffsetsRequestTopicPartition()
 			p.Partition, p.Timestamp = one.Partition, at
+			if kind == logStart {
+				wire.AskForTombstones(&p)
+			}
 			t.Partitions = append(t.Partitions, p)
 		}
 		r.Topics = append(r.Topics, t)

@@ -354,6 +354,9 @@ func (ft *Fetcher) handleFetch(ctx context.Context, q *queue, from cluster.Posit
 		return err
 	}
 	q.guard.isArmed = q.guard.feedsState // the position has proved valid, so it may no longer be reset
+	if err := q.noteGap(ctx, ft.instance.cluster, from, f); err != nil {
+		return err
+	}
 	added, err := q.push(from, f, ft.mayKeepResponses())
 	if added || len(f.Records) > 0 { // transaction markers advance the position too
 		ft.mu.Lock()

@@ -11,14 +11,15 @@ import (
 	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/internal/proto/offsetmeta"
+	"github.com/moldau/moldau/internal/proto/tombstone"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/store"
 )
 
 // Compaction removes a tombstone delete.retention.ms after it was written, at the earliest. A table that
-// has not read it by then would keep the row forever. The task therefore stops if both of these hold:
-//   - Compaction has left a gap among the unread offsets. That alone is normal after a short stop.
-//   - The task was last up to date more than delete.retention.ms ago. That alone is harmless.
+// has not read it by then would keep the row forever. If compaction has left a gap among the unread offsets,
+// which is normal after a short stop, the task therefore asks the broker whether a tombstone was among them.
+// If the broker does not know, the task stops if it was last up to date more than delete.retention.ms ago.
 
 // These name the entries with the fields of tombstoneGuard. They are no part of the checkpoint, because a
 // long stop often needs `moldau streams accept` for another reason, which must not end this check.
@@ -163,25 +164,77 @@ func (p *inputPartition) noteCaughtUp(reached *progressSnapshot) {
 	}
 }
 
+// A gap is a part of a partition from which compaction has removed records.
+type gap struct {
+	start   moldau.Offset     // where the task has yet to read
+	removed tombstone.Removed // as of a time after the fetch
+}
+
+// noteGap must precede the push of a response that was fetched from a position.
+func (q *queue) noteGap(ctx context.Context, c cluster.Cluster, from cluster.Position, f *cluster.Fetched) error {
+	start := max(from.Offset, q.gapsFrom)
+	if !f.IsCompacted(start, maxOffset) {
+		return nil
+	}
+	removed, err := c.RemovedTombstones(ctx, q.TopicPartition)
+	if err != nil {
+		return err
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.mu.next != from { // the response is stale
+		return nil
+	}
+	if earlier := q.mu.gap; earlier != nil {
+		start, removed = earlier.start, removed.Union(earlier.removed)
+	}
+	q.mu.gap = &gap{start: start, removed: removed}
+	return nil
+}
+
+func (q *queue) takeGap() *gap {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	taken := q.mu.gap
+	q.mu.gap = nil
+	return taken
+}
+
 // checkTombstones must be called after each pop from the queue, and before the position moves.
 func (p *inputPartition) checkTombstones() error {
 	g := p.tombstones
-	if g == nil || !p.queue.takeGap() || g.task.worker.now <= g.keptUntil {
+	if g == nil {
+		return nil
+	}
+	cause := g.findLoss(p.queue.takeGap())
+	if cause == "" {
 		return nil
 	}
 	i := g.task.worker.instance
 	topic := p.queue.Topic
-	cause := fmt.Sprintf("delete.retention.ms has kept their tombstones only until %s", formatTime(g.keptUntil))
-	if g.topic.IsRetentionAssumed {
-		cause = fmt.Sprintf("the default of delete.retention.ms has kept their tombstones only until %s. If the "+
-			"topic keeps them longer, allow the application describe-configs on it, and start again",
-			formatTime(g.keptUntil))
-	}
 	return public(fmt.Errorf("the table of topic %s may have missed deletions: compaction has removed unread records "+
 		"of %v after offset %d, and %s. To get rid of deleted rows, %s. To continue although they may remain, "+
 		"stop all instances and run `moldau streams accept %s --deleted-rows %[1]s`",
 		humanize.ShellWord(topic), p.queue.TopicPartition, p.position, cause, i.replacementRemedy(topic),
 		humanize.ShellWord(i.config.Application)))
+}
+
+// findLoss returns why a gap, which may be nil, has had tombstones, or "".
+func (g *tombstoneGuard) findLoss(found *gap) string {
+	if found == nil {
+		return ""
+	}
+	switch verdict := found.removed.Check(found.start, time.UnixMilli(int64(g.caughtUpAt))); {
+	case verdict == tombstone.Missed:
+		return fmt.Sprintf("the one at offset %d was a tombstone", found.removed.End-1)
+	case verdict == tombstone.Complete || g.task.worker.now <= g.keptUntil:
+		return ""
+	case g.topic.IsRetentionAssumed:
+		return fmt.Sprintf("the default of delete.retention.ms has kept their tombstones only until %s. If the "+
+			"topic keeps them longer, allow the application describe-configs on it, and start again",
+			formatTime(g.keptUntil))
+	}
+	return fmt.Sprintf("delete.retention.ms has kept their tombstones only until %s", formatTime(g.keptUntil))
 }
 
 // replacementRemedy says how to replace the rows that derive from a topic. Without LoadFirst, the records

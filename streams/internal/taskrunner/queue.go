@@ -54,7 +54,7 @@ type queue struct {
 		topic   ident.TopicID    // zero before the first response
 		retryAt time.Time        // no fetch before this time
 		end     moldau.Offset    // last stable offset; -1 before the first response
-		hasGap  bool             // compaction has removed records from a fetch since the last takeGap
+		gap     *gap             // of the fetches since the last takeGap, or nil
 	}
 }
 
@@ -166,7 +166,6 @@ func (q *queue) pop() (record.Batch, cluster.Position) {
 func (q *queue) push(from cluster.Position, f *cluster.Fetched, mayKeepResponse bool) (bool, error) {
 	batches, next, err := f.CommittedBatches(from)
 	isShared := mayKeepResponse && !q.isInternal && len(f.Records) >= minSharedBytes
-	hasGap := f.IsCompacted(max(from.Offset, q.gapsFrom), next.Offset)
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.mu.next != from {
@@ -177,7 +176,6 @@ func (q *queue) push(from cluster.Position, f *cluster.Fetched, mayKeepResponse 
 		q.mu.topic = f.ID
 	}
 	q.mu.end = f.LastStable
-	q.mu.hasGap = q.mu.hasGap || hasGap
 	for _, b := range batches {
 		if !isShared {
 			b = slices.Clone(b)
@@ -186,15 +184,6 @@ func (q *queue) push(from cluster.Position, f *cluster.Fetched, mayKeepResponse 
 		q.mu.bytes += len(b)
 	}
 	return len(batches) > 0, err
-}
-
-// takeGap reports whether a fetch since the last call has shown that compaction has removed records.
-func (q *queue) takeGap() bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	hasGap := q.mu.hasGap
-	q.mu.hasGap = false
-	return hasGap
 }
 
 // batchCount returns the number of queued batches.

@@ -567,15 +567,30 @@ func (r *sinkRig) firstOffsetFrom(offset int64) int64 {
 	return fetches.Records()[0].Offset
 }
 
-func TestSinkStopsIfTombstonesMayBeGone(t *testing.T) {
-	r := newLaggingSinkRig(t)
+// compactAway writes until compaction has removed the record at offset 1.
+func (r *sinkRig) compactAway() {
 	r.setTopicConfig("max.compaction.lag.ms", "1")
 	r.setTopicConfig("min.cleanable.dirty.ratio", "0")
-	patiently.Until(t, "compaction removes offset 1", func() bool {
+	r.setTopicConfig("delete.retention.ms", "1")
+	patiently.Until(r.t, "compaction removes offset 1", func() bool {
 		r.produce(`2=>{}`)
 		return r.firstOffsetFrom(1) > 1
 	})
+}
+
+func TestSinkStopsIfTombstonesMayBeGone(t *testing.T) {
+	r := newLaggingSinkRig(t)
+	r.produce(`1=>`)
+	r.compactAway()
+	r.setTopicConfig("delete.retention.ms", "2592000000") // brings no tombstone back
 	r.startSink().awaitStop("compaction may have removed deletions")
+}
+
+func TestSinkPassesCompactedUpdatesAfterALongStop(t *testing.T) {
+	r := newLaggingSinkRig(t)
+	r.compactAway()
+	r.startSink()
+	r.await("SELECT count(*) FROM t", "2")
 }
 
 // Aborted records leave gaps in the offsets too, but hide no tombstone.

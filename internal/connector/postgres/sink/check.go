@@ -357,7 +357,7 @@ func (s *session) truncatedLog(f *feed, partition int32, end int64) postgres.Fin
 func (s *session) expiredTombstones(f *feed, p position) postgres.Finding {
 	return postgres.Finding{
 		Problem: fmt.Sprintf("compaction may have removed deletions from %s: the sink has been behind since %s, "+
-			"which is longer than delete.retention.ms", f.Topic, p.caughtUp.UTC().Format(time.RFC3339)),
+			"for longer than delete.retention.ms has kept them", f.Topic, p.caughtUp.UTC().Format(time.RFC3339)),
 		Remedy: "That fills the table again. To accept leftover rows: " +
 			s.updatePositions(f, "caught_up_at = now()") + ";",
 		SQL: s.refill(f),

@@ -209,7 +209,7 @@ func (f *feed) noteProgress() {
 }
 
 // withinTombstoneLifetime shortens a delay of caughtUp. That must stay well within delete.retention.ms,
-// or mayMissTombstones would stop an idle sink.
+// or an idle sink would count as overdue.
 func (f *feed) withinTombstoneLifetime(delay time.Duration) time.Duration {
 	if lifetime := f.topicInfo.TombstoneLifetime; lifetime > 0 {
 		return min(delay, lifetime/10)

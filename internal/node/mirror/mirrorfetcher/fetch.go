@@ -422,7 +422,7 @@ func (f *fetcher) handleRecords(
 			startErr := f.followStart(c, a.LogStart)
 			return cmp.Or(startErr, err)
 		}
-		if err := f.append(ctx, c, a, writtenOf(p)); err != nil {
+		if err := f.append(ctx, c, a, r.HighWatermark, writtenOf(p)); err != nil {
 			return err
 		}
 		c.servedAt = now
@@ -431,7 +431,9 @@ func (f *fetcher) handleRecords(
 	return f.followStart(c, a.LogStart)
 }
 
-func (f *fetcher) append(ctx context.Context, c *copier, a mirror.Append, written moldau.Timestamp) error {
+func (f *fetcher) append(
+	ctx context.Context, c *copier, a mirror.Append, sourceEnd moldau.Offset, written moldau.Timestamp,
+) error {
 	if a.Skipped != (staterecord.OffsetRange{}) {
 		if err := f.commit(ctx, c, &wire.MirrorChange{Op: wire.SkipMirrorOffsets, Skipped: a.Skipped}); err != nil {
 			return err
@@ -454,6 +456,11 @@ func (f *fetcher) append(ctx context.Context, c *copier, a mirror.Append, writte
 	}
 	if err := f.awaitWritable(ctx, c.part); err != nil {
 		return err
+	}
+	if a.HasGap {
+		if err := c.part.NoteCompactedSource(sourceEnd); err != nil {
+			return err
+		}
 	}
 	if err := c.part.AppendMirrored(c.localEpoch, a.Runs, written); err != nil {
 		return err

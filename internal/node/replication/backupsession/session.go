@@ -206,6 +206,7 @@ func (s *session) readLogOffsets(ctx context.Context, l *backupctl.Log, stage ba
 	l.Start = pinned.pin.Start
 	l.End = end
 	l.FirstDirty = firstDirty
+	l.Tombstones = new(log.RemovedTombstones())
 	l.Compacted = p.Settings().Log.CompactEnabled
 	s.mu.Lock()
 	defer s.mu.Unlock()

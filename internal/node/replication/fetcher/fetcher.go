@@ -348,6 +348,7 @@ func (f *fetcher) handleResponse(ctx context.Context, conn *peer.Conn) {
 			LogStart:           r.LogStart,
 			CompactionRemovals: replica.CompactionRemovals(r.CompactionRemovals),
 			Written:            r.Written,
+			Tombstones:         r.Tombstones,
 			Records:            r.Records,
 			Diverging:          r.Diverging.EndOffset >= 0,
 			DivergingEpoch:     r.Diverging.Epoch,

@@ -149,7 +149,12 @@ func (p *Partition) handleFetchLocked(
 	// all of them below End. If this replica becomes the leader, it reports that offset to its own
 	// followers.
 	p.raiseRemovalsEndLocked(r.CompactionRemovals.End)
-	err = p.appendReplicatedLocked(log, action.Records, r.Written, pending)
+	if len(action.Records) > 0 {
+		err = p.inheritTombstonesLocked(log, &r)
+	}
+	if err == nil {
+		err = p.appendReplicatedLocked(log, action.Records, r.Written, pending)
+	}
 	hw := min(action.HighWatermark, log.End())
 	start := min(action.LogStart, log.End())
 	switch {

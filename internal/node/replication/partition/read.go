@@ -52,6 +52,7 @@ type ReadResult struct {
 	ISRUnsettled bool
 	// CompactionRemovals tells a follower which tombstones and markers this log may lack.
 	CompactionRemovals replica.CompactionRemovals
+	Tombstones         []byte // the value of wire.TombstonesTag for a follower, or nil
 }
 
 // ErrorResult returns a ReadResult that carries only an error code.
@@ -75,6 +76,7 @@ func (p *Partition) Read(r ReadRequest) ReadResult {
 				Count: removalCount,
 				End:   moldau.Offset(p.removals.end.Load()),
 			}
+			res.Tombstones = tombstonesForFollower(log, r.Offset, res.CompactionRemovals)
 		}
 		switch {
 		case r.Replica != nil && p.removals.count.Load() != removalCount:

@@ -15,6 +15,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/proto/tombstone"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
@@ -270,6 +271,11 @@ func (c *Cluster) Bounds(ctx context.Context, partitions []moldau.TopicPartition
 		return nil
 	})
 	return all, err
+}
+
+// RemovedTombstones answers like Apache Kafka.
+func (c *Cluster) RemovedTombstones(context.Context, moldau.TopicPartition) (tombstone.Removed, error) {
+	return tombstone.Unknown(), nil
 }
 
 // LogStarts returns the log start offsets of partitions.
