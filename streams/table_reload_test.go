@@ -46,14 +46,11 @@ func TestTableGetsNewFieldsByTheAdvisedCommands(t *testing.T) {
 		} {
 			t.Run(kind+"/"+change, func(t *testing.T) {
 				s := newTestApp(t, lookingUp[struct{ Region string }](kind), 1, "accounts", "in", "out")
-				logged := s.captureLog()
 				s.sendAll("accounts", `k={"Region":"north","Tier":"gold"}@1`)
 				s.sendAll("in", "k=v@2")
 				s.processAll()
-				err := s.upgrade(after)
-				isRefused := err != nil
-				if isRefused != (change == "replaced") || strings.Count(fmt.Sprint(err, logged), advice) != 1 {
-					t.Fatalf("got error %v and the log\n%v", err, logged)
+				if err := s.upgrade(after); strings.Count(fmt.Sprint(err), advice) != 1 {
+					t.Fatalf("got error %v", err)
 				}
 
 				s.cluster.EditOffsets(application, func(o *cluster.Offset) {
@@ -63,10 +60,9 @@ func TestTableGetsNewFieldsByTheAdvisedCommands(t *testing.T) {
 					}
 					o.Metadata = offsetmeta.Accept(o.Metadata)
 				})
-				logged.Reset()
 				s.sendAll("in", "k=v@3")
-				if err := s.upgrade(after); err != nil || strings.Contains(logged.String(), advice) {
-					t.Fatalf("after the commands, got error %v and the log\n%v", err, logged)
+				if err := s.upgrade(after); err != nil {
+					t.Fatalf("after the commands, got error %v", err)
 				}
 				if got := s.values("out"); len(got) != 2 || !strings.Contains(got[1], "gold") {
 					t.Errorf("the lookups found %v", got)
@@ -80,12 +76,11 @@ func TestReloadIsNotAdvisedWhereItIsWrong(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []string{"versioned", "counted"} {
 		s := newTestApp(t, lookingUp[struct{ Region string }](kind), 1, "accounts", "in", "out")
-		logged := s.captureLog()
 		s.sendAll("accounts", `k={"Region":"north","Tier":"gold"}@1`)
 		s.processAll()
 		err := s.upgrade(lookingUp[struct{ Region, Tier string }](kind))
-		if err != nil || !strings.Contains(logged.String(), "have them, use a new application ID") {
-			t.Errorf("%s: got error %v and the log\n%v", kind, err, logged)
+		if !strings.Contains(fmt.Sprint(err), "To fill it in, use a new application ID") {
+			t.Errorf("%s: got error %v", kind, err)
 		}
 	}
 }

@@ -52,7 +52,7 @@ func appendJSONFields(paths [][]string, t reflect.Type, at []string, outer []ref
 		return paths
 	}
 	outer = append(outer, t)
-	if implements[json.Unmarshaler](t) || implements[encoding.TextUnmarshaler](t) {
+	if hasUnmarshaler(t) {
 		if isJSONWrapper(t) {
 			return appendJSONFields(paths, t.Field(0).Type, at, outer)
 		}
@@ -78,6 +78,49 @@ func appendJSONFields(paths [][]string, t reflect.Type, at []string, outer []ref
 	return paths
 }
 
+// HasField reports whether v has a field that is neither zero nor empty at a path as JSONFields returns it.
+func HasField(v any, path []string) bool {
+	if erased, ok := v.(Value); ok {
+		v = erased.Any()
+	}
+	return hasField(reflect.ValueOf(v), path)
+}
+
+func hasField(v reflect.Value, path []string) bool {
+	if !v.IsValid() || v.IsZero() {
+		return false
+	}
+	kind := v.Kind()
+	switch {
+	case len(path) == 0:
+		return (kind != reflect.Slice && kind != reflect.Map) || v.Len() > 0
+	case kind == reflect.Pointer || kind == reflect.Interface:
+		return hasField(v.Elem(), path)
+	case kind == reflect.Slice || kind == reflect.Array || kind == reflect.Map:
+		for _, element := range v.Seq2() {
+			if hasField(element, path) {
+				return true
+			}
+		}
+	case isJSONWrapper(v.Type()) && hasUnmarshaler(v.Type()):
+		return hasField(v.Field(0), path)
+	case kind == reflect.Struct:
+		return structHasField(v, path)
+	}
+	return false
+}
+
+func structHasField(v reflect.Value, path []string) bool {
+	for f, field := range v.Fields() {
+		switch name, isEncoded := jsonName(f); {
+		case !isEncoded:
+		case name == "" && hasField(field, path), strings.EqualFold(name, path[0]) && hasField(field, path[1:]):
+			return true
+		}
+	}
+	return false
+}
+
 // jsonName returns the name of f in JSON. It is empty for an embedded struct, whose fields are promoted.
 func jsonName(f reflect.StructField) (name string, isEncoded bool) {
 	tag := f.Tag.Get("json")
@@ -96,6 +139,10 @@ func jsonName(f reflect.StructField) (name string, isEncoded bool) {
 		return name, true
 	}
 	return cmp.Or(name, f.Name), f.IsExported()
+}
+
+func hasUnmarshaler(t reflect.Type) bool {
+	return implements[json.Unmarshaler](t) || implements[encoding.TextUnmarshaler](t)
 }
 
 // isJSONWrapper reports whether t, which has an unmarshaler, is an Opt or a Windowed. Those decode their

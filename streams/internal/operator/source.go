@@ -67,9 +67,10 @@ func initSource[V any](
 	out := &nodeOutput[V]{node: n}
 	b.ApplyHashPartitioner(n, o.Hash)
 	n.Source = &plan.Source{
-		Keys:   keys,
-		Values: values,
-		Latest: o.Latest,
+		Keys:           keys,
+		Values:         values,
+		Latest:         o.Latest,
+		NewFieldFinder: func() taskrunner.FieldFinder { return newFieldFinder(n.Topic, values) },
 		Open: func(t *taskrunner.Task) func(topic string) taskrunner.SourceHandler {
 			next := out.open(t)
 			extract, _ := n.Source.ExtractTime.(TimestampExtractor[V])

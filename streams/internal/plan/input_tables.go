@@ -18,6 +18,7 @@ func (g *flowGraph) inputTables() (tables []taskrunner.InputTable) {
 		}
 		input, store := inputs[0], n.Stores[0]
 		table := taskrunner.InputTable{Store: store.Name, Topic: input.Topic, CanReload: g.canReload(input)}
+		table.NewFieldFinder = input.Source.NewFieldFinder
 		hasOtherStore := func(other *Node) bool { return other != n && len(other.Stores) > 0 }
 		isOnlyStore := !slices.ContainsFunc(g.downstream(input), hasOtherStore)
 		table.CanReplace = table.CanReload && input.Source.IsTable && isOnlyStore

@@ -40,6 +40,8 @@ type Source struct {
 	Repartition func()
 	// Pattern is nil if the node reads a single topic.
 	Pattern *regexp.Regexp
+	// NewFieldFinder becomes that of a taskrunner.InputTable.
+	NewFieldFinder func() taskrunner.FieldFinder
 	// Open opens the downstream handlers in a task. Its result creates one decoder per topic.
 	Open func(*taskrunner.Task) func(topic string) taskrunner.SourceHandler
 }

@@ -34,8 +34,8 @@ func (s *Subtopology) fieldsBySubject() map[string]fieldPaths {
 	return all
 }
 
-// checkFieldNames returns an error if a field of a subject has vanished while another has appeared. It
-// warns of other changes that leave rows without values.
+// checkFieldNames returns an error if a field of a subject has vanished while another has appeared, or
+// if the rows of a table lack a new field that its topic has. It warns of removed fields.
 func (i *Instance) checkFieldNames(ctx context.Context, offsets []committedOffset) error {
 	rewound, err := i.findRewoundTables(ctx, offsets)
 	if err != nil {
@@ -58,7 +58,12 @@ func (i *Instance) checkFieldNames(ctx context.Context, offsets []committedOffse
 			case isTable && len(appeared) > 0 && len(vanished) > 0 && !isAccepted:
 				return i.replacedFieldsError(table, vanished, appeared)
 			case isTable && len(appeared) > 0 && subject == storeSubject(table.Store):
-				i.warnOfAddedFields(table, appeared)
+				if isAccepted {
+					continue
+				}
+				if err := i.checkAddedFields(ctx, table, appeared, offsets); err != nil {
+					return err
+				}
 			case len(vanished) == 0:
 			case len(appeared) == 0 || isAccepted:
 				i.log("the values of removed fields are discarded", fmt.Errorf("%s no longer has %v; "+

@@ -43,6 +43,8 @@ type InputTable struct {
 	Repartitions []string // the repartition topics between the two
 	CanReload    bool     // reading the topic again corrects the rows, and falsifies no other state
 	CanReplace   bool     // it can be reloaded into a new store, because no other store derives from the topic
+	// NewFieldFinder returns a function that decodes the records of the topic.
+	NewFieldFinder func() FieldFinder
 }
 
 // dynamicTopics is the key in Plan.Outputs for the topics that are chosen per record.

@@ -52,12 +52,6 @@ func (i *Instance) findRewoundTables(ctx context.Context, offsets []committedOff
 	return topics, nil
 }
 
-func (i *Instance) warnOfAddedFields(table InputTable, added fieldPaths) {
-	i.log("the existing rows of a table lack its new fields", fmt.Errorf("store %s has gained %v, which each row "+
-		"gets only with its next update. If the earlier records of topic %s have them, %s",
-		table.Store, added, table.Topic, i.reloadRemedy(table)))
-}
-
 func (i *Instance) replacedFieldsError(table InputTable, vanished, appeared fieldPaths) error {
 	return fmt.Errorf("the table of topic %s has lost %v and gained %v, which its stored rows lack. "+
 		"If the topic's earlier records have the new fields, %s. If they do not, stop all instances and run "+
