@@ -107,8 +107,9 @@ func LoadFirst() interface {
 // a replay. A record that is older than the first row of its key then finds nothing.
 //
 // That is also the order without the option. But a first run then stops if a lookup misses a key whose
-// first row was already in the topic, or if that topic is still empty. It cannot tell a replay from a table
-// that is loaded after its stream. See LoadFirst for those. Versioned and Builder.SortInputs imply LoadByTime.
+// first row was already in the topic, or if that topic is empty at its start and the stream's is not. It
+// cannot tell a replay from a table that is loaded after its stream. See LoadFirst for those. An inner join
+// also waits while its table is empty. Versioned and Builder.SortInputs imply LoadByTime.
 func LoadByTime() interface {
 	TableSourceOption
 	ToTableOption

@@ -3,6 +3,7 @@ package batchtest
 import (
 	"fmt"
 	"maps"
+	"path"
 	"strings"
 	"testing"
 	"time"
@@ -156,13 +157,29 @@ func TestStartWithoutInputDoesNotEndTheFirstRun(t *testing.T) {
 func TestFirstLookupStopsIfTheTableIsStillEmpty(t *testing.T) {
 	forEachTableLookup(t, func(r textRun, planWith func(loadOption) *taskrunner.Plan) {
 		r.settle()
-		r.putKeys("in", minute(0), "abcdef")
+		r.putKeys("in", minute(0), "abcdef") // before the next start
 		r.expectRefusal("it is still empty")
 		r.putKeys("other", minute(5), "abcdef")
 		r.expectRefusal("streams.LoadFirst()")
 		r.instances[0].plan = planWith(streams.LoadFirst())
 		r.expectRestart()
 		r.expectValues("a", "b", "c", "d", "e", "f")
+	})
+}
+
+func TestFirstRecordDoesNotStopAJobWithAnEmptyTable(t *testing.T) {
+	forEachTableLookup(t, func(r textRun, _ func(loadOption) *taskrunner.Plan) {
+		r.settle()
+		r.putKeys("in", minute(0), "abcdef")
+		r.settle()
+		r.putKeys("other", minute(5), "abcdef")
+		if name := path.Base(r.t.Name()); name != "left" && name != "processor" { // the records have waited
+			r.expectRefusal("streams.LoadFirst()")
+			return
+		}
+		r.putKeys("in", minute(6), "ab")
+		r.settle()
+		r.expectValues("a", "b")
 	})
 }
 

@@ -26,6 +26,7 @@ func joinTable(s *Stream, t *Table, left bool, f lookupJoiner, valueType data.Ty
 	to := newStream(b, n, s.keys, data.MissingSerde(valueType), s.repartitionRequired)
 	join := &tableLookup{table: t, node: n, grace: o.Windows.Grace}
 	n.Operator = join
+	n.NeedsRow = !left
 	open := func(task *taskrunner.Task) func(*data.Record) {
 		lookup := join.open(task)
 		next, out := to.out.open(task), new(data.Record)

@@ -33,7 +33,7 @@ func (t *Table) openMissCheck(task *taskrunner.Task, reader *plan.Node) *missChe
 		}
 		newKeyOf := func(topic string) taskrunner.KeyFunc { return canonicalKeys(source, topic) }
 		c.sources = append(c.sources, watchedSource{
-			rows: task.WatchUnreadRows(reader.Name, source.Topic, newKeyOf),
+			rows: task.WatchUnreadRows(reader.Name, source.Topic, reader.NeedsRow, newKeyOf),
 			keys: data.BindForInProcessUse(source.Source.Keys),
 		})
 	}

@@ -39,6 +39,7 @@ type Node struct {
 	DisplacesKeys bool   // it changes the keys, or reads a topic that is partitioned by something else
 
 	CopiesRecords       bool // it is a ToTable or a TableSource, so a tombstone deletes a row
+	NeedsRow            bool // it is an inner join of a stream with a table
 	HasDefaultLoadOrder bool // it is such a table without LoadFirst, LoadByTime or Versioned
 
 	// What Build has decided.

@@ -145,6 +145,9 @@ type Instance struct {
 	reassigned env.Signal                      // mu.assigned has been replaced
 	stuck      []atomic.Pointer[Task]          // by worker, the task whose user code does not return
 	lostTasks  sync.Map                        // the set of TaskIDs whose changelogs have lost records
+	// hadRecords tells for each input topic whether it had records at the start. It is nil unless that
+	// was the first run.
+	hadRecords map[string]bool
 	// partitioningErr is set once an input has gained partitions that do not fit the stores.
 	partitioningErr atomic.Pointer[error]
 	// bufferedPartitions counts the open partitions that have lanes or a sorter. They share a memory

@@ -58,6 +58,7 @@ func (i *Instance) prepareTopics(ctx context.Context) error {
 	if err := i.ensureSourceTopics(ctx); err != nil {
 		return err
 	}
+	i.noteBacklog(ctx, offsets)
 	if err := i.checkCopartitioning(); err != nil {
 		return err
 	}

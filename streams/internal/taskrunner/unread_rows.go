@@ -20,7 +20,9 @@ import (
 //  1. When the first lookup is due in a task that began without an offset for the table, the task notes
 //     where the table's partition ends. It commits that end until it has read so far. Later records are
 //     never examined, so a job that has caught up is not stopped.
-//  2. If the table's topic is still empty, the task stops, because its load may be about to begin.
+//  2. If the table's topic is still empty, its load may be about to begin. A first run whose stream had
+//     records at its start stops. Later nobody may be watching, so an inner join waits for the table, and
+//     other lookups go on.
 //  3. If a lookup is due before the table has reached that end, the task first scans the keys below it.
 //  4. If a lookup finds nothing, and the key's first row is among the unread ones, the task stops.
 
@@ -47,6 +49,9 @@ type UnreadRows struct {
 	rows  map[uint64]firstRow // by the hash of the key
 	// hasTooManyKeys is set if the unread keys do not fit into memory. Any missing key may then have a row.
 	hasTooManyKeys bool
+
+	needsRow  bool // a lookup drops its record if it finds nothing
+	hasWaited bool // for the first record of the table, so any missing key may be among the next
 }
 
 // KeyFunc returns the key of a record in a form that is equal for equal keys. The result is valid until
@@ -61,13 +66,15 @@ type firstRow struct {
 }
 
 // WatchUnreadRows is called by the operator node when it opens, for the source of a table that it looks up.
-func (t *Task) WatchUnreadRows(node, topic string, newKeyOf func(topic string) KeyFunc) *UnreadRows {
+// needsRow is set for an inner join.
+func (t *Task) WatchUnreadRows(node, topic string, needsRow bool, newKeyOf func(topic string) KeyFunc) *UnreadRows {
 	type watchKey struct{ topic string }
 	u := Once(t, watchKey{topic}, func() *UnreadRows {
 		u := &UnreadRows{task: t, topic: topic, newKeyOf: newKeyOf}
 		t.unreadRows = append(t.unreadRows, u)
 		return u
 	})
+	u.needsRow = u.needsRow || needsRow
 	operator := t.sub.Operators[node]
 	for _, source := range operator.Sources {
 		if !slices.Contains(operator.Tables, source) && !slices.Contains(u.lookups, source) {
@@ -93,6 +100,10 @@ func (t *Task) openUnreadRows(p *inputPartition, committed cluster.Offset) {
 	u.p = p
 	u.next = cluster.At(p.queue.TopicPartition, bounds.LogStart)
 	p.unread = u
+	hadRecords, isKnown := t.worker.instance.hadRecords[p.queue.Topic]
+	if u.needsRow && isKnown && !hadRecords && t.ID.Partition == 0 {
+		u.logWait()
+	}
 }
 
 // IsActive reports whether the table has yet to read rows that it had at the first lookup.
@@ -105,6 +116,10 @@ func (u *UnreadRows) CheckMiss(node string, key []byte, at moldau.Timestamp) err
 		return u.stop("%s: the table may have been loaded after its stream: a record of %s finds no row, and too "+
 			"many keys of %v are processed after it to look for its own",
 			node, formatTime(at), u.p.queue.TopicPartition)
+	}
+	if u.hasWaited {
+		return u.stop("%s: the table seems to have been loaded after its stream: a record of %s finds no row, and "+
+			"has been waiting for the first ones of topic %s", node, formatTime(at), u.p.queue.Topic)
 	}
 	if len(u.rows) == 0 {
 		return nil
@@ -195,14 +210,72 @@ func (u *UnreadRows) findEnd() error {
 			return nil
 		}
 	}
-	if !hasRecords && end == 0 {
+	switch isEmpty := !hasRecords && end == 0; {
+	case isEmpty && slices.ContainsFunc(u.lookups, u.task.worker.instance.hadBacklog):
 		return u.stop("the table of topic %s may be loaded after its stream: it is still empty at the first lookup",
 			id.Topic)
+	case isEmpty && u.needsRow:
+		if !u.hasWaited {
+			u.logWait()
+		}
+		u.hasWaited = true
+		u.upstream = nil // the next attempt needs a later end
+		return nil
 	}
 	u.end = end
 	u.task.commitNeeded = true // a later lookup must not count as the first
 	u.task.worker.progressed = true
 	return nil
+}
+
+func (u *UnreadRows) logWait() {
+	u.task.worker.instance.log("the records of a join wait until its table has a row",
+		fmt.Errorf("topic %s is empty. To drop the records instead, give the table the option streams.LoadByTime()",
+			u.p.queue.Topic), "task", u.task.ID)
+}
+
+// noteBacklog sets i.hadRecords if the application has consumed nothing yet. A broker that does not respond
+// must not hold up the tasks on the others, so every topic then counts as having records.
+func (i *Instance) noteBacklog(ctx context.Context, offsets []cluster.Offset) {
+	var topics []string
+	hasTable := false
+	for _, sub := range i.plan.Subs {
+		for _, source := range sub.Sources {
+			hasTable = hasTable || source.FeedsStoredTable
+			if !source.Internal && source.Pattern == nil {
+				topics = append(topics, source.Topic)
+			}
+		}
+	}
+	if !hasTable || slices.ContainsFunc(offsets, func(o cluster.Offset) bool { return o.Offset > 0 }) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, optionalRequestTimeout)
+	defer cancel()
+	bounds, err := i.boundsOfTopics(ctx, slices.Compact(slices.Sorted(slices.Values(topics))))
+	i.hadRecords = make(map[string]bool)
+	for _, topic := range topics {
+		i.hadRecords[topic] = err != nil
+	}
+	for _, b := range bounds {
+		i.hadRecords[b.Topic] = i.hadRecords[b.Topic] || b.HighWatermark > b.LogStart
+	}
+}
+
+// hadBacklog reports whether an input of a source had records at the start of a first run.
+func (i *Instance) hadBacklog(source *Flow) bool {
+	seen := []*Flow{source}
+	for n := 0; n < len(seen); n++ {
+		if seen[n].Sink == nil && i.hadRecords[seen[n].Topic] {
+			return true
+		}
+		for _, feeder := range seen[n].Feeders {
+			if !slices.Contains(seen, feeder) {
+				seen = append(seen, feeder)
+			}
+		}
+	}
+	return false
 }
 
 // scan notes the keys of one fetch.
