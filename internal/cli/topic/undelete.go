@@ -194,10 +194,6 @@ func writeCopied(w io.Writer, r undelete.Result) {
 		fmt.Fprintf(w, "left out %s of aborted or unfinished transactions\n", humanize.Plural(r.Uncommitted, "record"))
 	}
 	writeMissing(w, r.Deletion)
-	if r.HasExpired {
-		fmt.Fprintf(w, "some records are older than retention.ms, and expire within minutes; to keep them, run: "+
-			"moldau topic alter %s -c retention.ms=-1\n", humanize.ShellWord(r.Topic))
-	}
 }
 
 func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }

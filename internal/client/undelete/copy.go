@@ -6,18 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math"
-	"strconv"
-	"strings"
 	"sync"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/config"
 	"github.com/moldau/moldau/internal/proto/ident"
@@ -46,7 +41,7 @@ type Result struct {
 	Records  int64     `json:"records"`  // copied by this and by interrupted runs
 	// Uncommitted counts the records of aborted or unfinished transactions, which were left out.
 	Uncommitted int64 `json:"uncommittedRecords"`
-	// HasExpired means that the topic's retention.ms will soon delete some of the copied records.
+	// HasExpired is always false, because retention counts from the write. Scripts may still read its key.
 	HasExpired bool `json:"hasExpiredRecords"`
 	DryRun     bool `json:"dryRun"`
 }
@@ -155,12 +150,10 @@ func (j *job) copyAndFinish(ctx context.Context) (result Result, err error) {
 	if err != nil {
 		return result, err
 	}
-	oldest := moldau.Timestamp(math.MaxInt64)
 	var damaged, undecided, open []int32
 	for _, p := range partitions {
 		result.Records += p.out.records
 		result.Uncommitted += p.uncommitted
-		oldest = min(oldest, p.oldest)
 		if p.hasHole {
 			damaged = append(damaged, p.index)
 		}
@@ -178,7 +171,6 @@ func (j *job) copyAndFinish(ctx context.Context) (result Result, err error) {
 	if j.producer != ident.NoProducer {
 		err = j.cl.AlterConfigs(ctx, kmsg.ConfigResourceTypeTopic, []string{j.As}, j.finalChanges())
 	}
-	result.HasExpired = j.isExpired(ctx, oldest)
 	return result, err
 }
 
@@ -216,14 +208,4 @@ func (j *job) copyPartitions(ctx context.Context) (partitions []*partitionCopy, 
 		}
 	}
 	return partitions, group.Wait()
-}
-
-// isExpired reports whether the new topic's retention.ms is known not to cover a timestamp.
-func (j *job) isExpired(ctx context.Context, timestamp moldau.Timestamp) bool {
-	configs, _ := j.cl.TopicConfigs(ctx, []string{j.As}, "cleanup.policy", "retention.ms") // only for advice
-	retentionMs, err := strconv.ParseInt(configs[j.As]["retention.ms"], 10, 64)
-	policy := configs[j.As]["cleanup.policy"]
-	goesByTimestamps := strings.Contains(policy, "delete") && strings.Contains(policy, "compact")
-	hasLimit := err == nil && retentionMs >= 0 && goesByTimestamps
-	return hasLimit && time.Now().UnixMilli()-int64(timestamp) > retentionMs
 }

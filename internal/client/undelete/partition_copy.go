@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"math"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/client/admin"
@@ -22,7 +21,6 @@ type partitionCopy struct {
 
 	outcomes    *admin.TxnOutcomes // nil until the first transactional batch
 	uncommitted int64              // records that were left out
-	oldest      moldau.Timestamp   // of the copied batches
 	hasHole     bool               // records turned out to be damaged or lost
 }
 
@@ -33,7 +31,6 @@ func newPartitionCopy(j *job, index int32, report func(bytes int)) *partitionCop
 		sources: j.deletion.sources[index],
 		report:  report,
 		out:     writer{job: j, index: index, leader: j.target.Partitions[index].Leader},
-		oldest:  math.MaxInt64,
 	}
 }
 
@@ -54,9 +51,6 @@ func (p *partitionCopy) run(ctx context.Context) error {
 		if b.IsTransactional() && !p.outcomes.IsCommitted(b) {
 			p.uncommitted += int64(b.Count())
 			return nil
-		}
-		if record.IsDated(b.MaxTimestamp()) {
-			p.oldest = min(p.oldest, b.MaxTimestamp())
 		}
 		return p.out.add(ctx, b, from)
 	})

@@ -18,7 +18,7 @@ func AgesFrom(highest, written moldau.Timestamp) moldau.Timestamp {
 	return written
 }
 
-// RetainedFrom returns the time from which retention.ms counts if the policy is only delete. That is
+// RetainedFrom returns the time from which retention.ms counts. That is
 // the later of the records' highest timestamp and the time at which the last of them was written. A
 // time of writing far ahead of now comes from a wrong clock, and would stop retention until then.
 func RetainedFrom(highest, written, now moldau.Timestamp) moldau.Timestamp {

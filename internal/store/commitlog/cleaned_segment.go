@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
+	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
@@ -164,6 +165,8 @@ func (c *cleanedSegment) finish() error {
 	if err := c.flush(len(c.buf)); err != nil {
 		return err
 	}
+	// Retention counts from this time after a restart. If it is not set, the records are only kept longer.
+	_ = c.log.fsys.SetModTime(c.seg.path+logExt+cleanedExt, time.UnixMilli(c.seg.modifiedMs.Load()))
 	if err := c.seg.file.Sync(); err != nil {
 		return err
 	}

@@ -54,7 +54,7 @@ func (c Config) Retention() Retention {
 	if !c.DeleteEnabled {
 		return Unlimited()
 	}
-	return Retention{Ms: c.RetentionMs, Bytes: c.RetentionBytes, FromWrite: !c.CompactEnabled}
+	return Retention{Ms: c.RetentionMs, Bytes: c.RetentionBytes, FromWrite: true}
 }
 
 // DefaultConfig returns Kafka's defaults.

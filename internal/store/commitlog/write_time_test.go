@@ -18,7 +18,7 @@ func TestOldRecordStaysForTheRetention(t *testing.T) {
 		"new":                {wantDays: 7},
 		"almost expired":     {age: 6 * day, wantDays: 7},
 		"expired":            {age: 30 * day, wantDays: 7},
-		"compact and delete": {age: 6 * day, isCompacted: true, wantDays: 1},
+		"compact and delete": {age: 6 * day, isCompacted: true, wantDays: 7},
 	} {
 		l := openTimed(t, func(cfg *Config) { cfg.CompactEnabled = c.isCompacted })
 		l.add(moldau.Timestamp(l.now.Add(-c.age).UnixMilli()))
