@@ -104,8 +104,9 @@ type Log struct {
 
 	// Only the serialized methods use these fields.
 	producers     producerTable
-	replayExpires bool            // Options.ReplayExpiresProducers
-	snapshots     []moldau.Offset // offsets of the snapshot files, ascending
+	forgotten     *forgottenProducers // nil if there are none
+	replayExpires bool                // Options.ReplayExpiresProducers
+	snapshots     []moldau.Offset     // offsets of the snapshot files, ascending
 	// snapshotAt is the last offset at which recovery can obtain the producer state without replay:
 	// the offset of the latest snapshot, or the start of an empty log.
 	snapshotAt       moldau.Offset

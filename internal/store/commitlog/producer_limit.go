@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -33,8 +34,8 @@ const (
 //
 // Above the limit, the logs with the most producers forget those with the lowest last offsets, which
 // frees up to an eighth of it. Producers with an open transaction neither count nor are forgotten. A
-// forgotten producer is like an expired one: it may go on writing, but a retry of one of its earlier
-// batches is stored again.
+// forgotten producer may go on writing. The log is searched for a batch that may be one of its retries;
+// see Log.MayRepeatForgotten.
 //
 // The zero value sets no limit. The fields must be set before the first log is opened.
 type ProducerLimit struct {
@@ -121,7 +122,7 @@ func (l *Log) LimitProducers() {
 	n := len(t.byID) - len(t.open)
 	keep, isExceeded := limit.update(l, n)
 	if keep < n && !l.closed.Load() {
-		forgotten := t.forgetOldest(n - keep)
+		forgotten := l.forgetOldest(n - keep)
 		limit.forgotten.Add(int64(forgotten))
 		_, isExceeded = limit.update(l, n-forgotten)
 	}
@@ -146,9 +147,18 @@ func (l *Log) applyProducer(b record.Batch, now time.Time) {
 	}
 }
 
+// forgottenProducers has upper bounds of the producers that a log has forgotten since it was opened. They
+// spare new producers a search.
+type forgottenProducers struct {
+	end       moldau.Offset
+	id        ident.ProducerID
+	timestamp moldau.Timestamp
+}
+
 // forgetOldest removes at least n producers without an open transaction, those with the lowest last
 // offsets, and returns their number.
-func (t *producerTable) forgetOldest(n int) int {
+func (l *Log) forgetOldest(n int) int {
+	t := &l.producers
 	offsets := make([]moldau.Offset, 0, len(t.byID))
 	for _, p := range t.byID {
 		if p.txnStart == noOffset {
@@ -157,5 +167,31 @@ func (t *producerTable) forgetOldest(n int) int {
 	}
 	slices.Sort(offsets)
 	newestForgotten := offsets[n-1]
-	return t.removeIf(func(p *producer) bool { return p.last <= newestForgotten })
+	if l.forgotten == nil {
+		l.forgotten = &forgottenProducers{timestamp: moldau.NoTimestamp}
+	}
+	f := l.forgotten
+	f.end = max(f.end, newestForgotten+1)
+	return t.removeIf(func(p *producer) bool {
+		if p.last > newestForgotten {
+			return false
+		}
+		f.id = max(f.id, p.id)
+		for _, batch := range p.window[:p.windowLen] {
+			f.timestamp = max(f.timestamp, batch.timestamp)
+		}
+		return true
+	})
+}
+
+// MayRepeatForgotten reports whether b can be a retry of a producer that the log has forgotten because of its
+// ProducerLimit. If so, it returns the offset below which FindDuplicate may find the original. With
+// hasAppendTimes, the stored timestamps are the broker's.
+func (l *Log) MayRepeatForgotten(b record.Batch, hasAppendTimes bool) (below moldau.Offset, ok bool) {
+	f := l.forgotten
+	if f == nil || !b.HasProducer() || b.IsControl() || l.producers.byID[b.ProducerID()] != nil {
+		return 0, false
+	}
+	isOldEnough := hasAppendTimes || b.MaxTimestamp() <= f.timestamp
+	return min(f.end, l.End()), isOldEnough && b.ProducerID() <= f.id
 }

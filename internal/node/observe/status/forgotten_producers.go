@@ -58,6 +58,6 @@ func (w *ForgottenProducersWatch) Warnings() []string {
 	if !w.warns.Load() {
 		return nil
 	}
-	return []string{"producers keep being forgotten to save memory, so their retries may be stored twice: " +
+	return []string{"producers keep being forgotten to save memory, so their retries need searches of the logs: " +
 		forgettingRemedy}
 }

@@ -3,8 +3,10 @@ package partition
 import (
 	"math"
 	"testing"
+	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
@@ -139,5 +141,32 @@ func TestLateRetryOnAReadError(t *testing.T) {
 	h.failOn("read")
 	if _, code, _ := h.Append(h.sequenced(7, 0, 1, 1), true, nil, 0); code != errcode.KafkaStorageError {
 		t.Errorf("retry: %v, want KAFKA_STORAGE_ERROR", code)
+	}
+}
+
+func TestRetryOfAForgottenProducerIsStoredOnce(t *testing.T) {
+	for _, logAppendTime := range []bool{false, true} {
+		s := defaultSettings()
+		s.LogAppendTime = logAppendTime
+		h := newHarness(t, s)
+		pools := &commitlog.Pools{Producers: commitlog.ProducerLimit{Max: 20, Exceeded: env.NewSignal()}}
+		log, err := commitlog.Open(commitlog.Options{FS: h.fs, Now: time.Now, Dir: "/data/p", Config: s.Log, Pools: pools})
+		h.lead(1, 1)
+		if err != nil || h.FinishLoading(log, 0) != nil {
+			t.Fatal(err)
+		}
+		originals := h.appendSeries(0, 2, 3)
+		for id := range ident.ProducerID(100) {
+			h.append(h.sequenced(100+id, 0, 0, 1), false, nil, 0)
+		}
+		end := log.End()
+		for i, want := range originals {
+			if got := h.append(h.sequenced(7, 0, ident.Sequence(3*i), 3), false, nil, 0); got != want {
+				t.Errorf("retry of batch %d: %+v, want %+v", i, got, want)
+			}
+		}
+		if next := h.append(h.sequenced(7, 0, 6, 3), false, nil, 0); next.Base != end {
+			t.Errorf("the next batch has the offset %d, want %d", next.Base, end)
+		}
 	}
 }

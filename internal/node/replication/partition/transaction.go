@@ -55,6 +55,8 @@ type AppendOptions struct {
 	// original is set for a retry of a batch that is older than the five that the producer state
 	// remembers. Unlike Kafka, the leader then searches the log, and has found the batch here.
 	original *commitlog.AppendInfo
+	// isSearched is set after that search, whatever its result.
+	isSearched bool
 	// resolves is set for the marker of an InterruptedTxn.
 	resolves bool
 }
@@ -226,6 +228,9 @@ func (p *Partition) checkAppendLocked(opts AppendOptions, b record.Batch) (dup *
 		err = log.CheckCoordinatorBatch(b, opts.EpochBumped)
 	} else {
 		dup, err = log.CheckProducer(b)
+		if _, needsSearch := log.MayRepeatForgotten(b, p.Settings().LogAppendTime); needsSearch && !opts.isSearched {
+			err = commitlog.ErrOutOfOrderSequence // leads to appendLateRetry
+		}
 	}
 	// The batch is in the log, so it is a duplicate although its sequence looks out of order. A
 	// producer that was fenced meanwhile must still learn of that.
