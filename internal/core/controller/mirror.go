@@ -13,6 +13,7 @@ import (
 
 	"github.com/moldau/moldau/internal/config"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/mirrortask"
 	"github.com/moldau/moldau/internal/proto/adminop"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
@@ -77,6 +78,8 @@ func changeMirror(im *metadata.Image, c *wire.MirrorChange, env Env, now time.Ti
 		return setMirrorState(im, c, env, now)
 	case wire.StopMirrorTopic:
 		return stopMirrorTopic(im, c)
+	case wire.ExpireMirrorTopic:
+		return expireMirrorTopic(im, c)
 	case wire.StopMirrorPartition, wire.SkipMirrorOffsets, wire.NoteSourceEpoch:
 		return changeMirrorPartition(im, c)
 	case wire.StoreMirrorCheckpoints:
@@ -319,6 +322,16 @@ func stopMirrorTopic(im *metadata.Image, c *wire.MirrorChange) ([]staterecord.Re
 	return []staterecord.Record{&stopped}, nil
 }
 
+func expireMirrorTopic(im *metadata.Image, c *wire.MirrorChange) ([]staterecord.Record, *apiError) {
+	t, apiErr := copiedTopic(im, c)
+	if apiErr != nil || !mirrortask.MayExpire(t.Mirror) {
+		return nil, apiErr
+	}
+	expiring := t.Mirror.MirrorTopic
+	expiring.Expires = true
+	return []staterecord.Record{&expiring}, nil
+}
+
 func changeMirrorPartition(im *metadata.Image, c *wire.MirrorChange) ([]staterecord.Record, *apiError) {
 	t, apiErr := copiedTopic(im, c)
 	if apiErr != nil {
@@ -397,6 +410,7 @@ func resumeMirrorTopics(im *metadata.Image, c *wire.MirrorChange) ([]staterecord
 	for _, t := range topics {
 		if resumed := t.Mirror.MirrorTopic; resumed.Stopped != "" {
 			resumed.Stopped = ""
+			resumed.Expires = false
 			batch.recs = append(batch.recs, &resumed)
 		}
 		for index := range int32(len(t.Partitions)) {

@@ -2,18 +2,20 @@ package mirror
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/mirrortask"
 	"github.com/moldau/moldau/internal/kit/humanize"
+	"github.com/moldau/moldau/internal/proto/adminop"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/staterecord"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // A topic is detached if the source has deleted or recreated it, or the patterns no longer select it.
-// It keeps its records, and the mirror goes on without it.
+// The mirror goes on without it. It keeps its records for as long as the source could continue it.
 
 // whyDetached returns why a topic that is mirroring is detached, or "". The topic's stop reason comes
 // later, and does not change when a deleted topic is created again.
@@ -63,6 +65,32 @@ func (t *task) resumeRestored(ctx context.Context, source *sourceCluster) error 
 		return nil
 	}
 	return t.change(ctx, wire.MirrorChange{Op: wire.ResumeMirrorTopics, Topics: restored})
+}
+
+// expireDeleted lets the records of the topics expire that the source has deleted and cannot restore. A source
+// that does not tell is asked again with the next sync.
+func (t *task) expireDeleted(ctx context.Context, source *sourceCluster) {
+	deleted := slices.DeleteFunc(t.topicsIn(staterecord.Mirroring), func(topic *metadata.Topic) bool {
+		return !mirrortask.MayExpire(topic.Mirror) || !source.isDetached(topic)
+	})
+	if len(deleted) == 0 {
+		return
+	}
+	kept, err := adminop.ListDeleted.Call(ctx, source.client.Request, wire.ListDeletedRequest{Topics: namesOf(deleted)})
+	if err != nil && !errors.Is(err, adminop.ErrUnsupported) { // Apache Kafka has no undelete
+		t.logger.Debug("cannot list the deleted topics of the source", "error", err)
+		return
+	}
+	for _, topic := range deleted {
+		isOriginal := func(d wire.DeletedTopic) bool { return d.TopicID == topic.Mirror.SourceTopicID }
+		isRestored := kept.Restored[topic.Name].TopicID == topic.Mirror.SourceTopicID && err == nil
+		if slices.ContainsFunc(kept.Topics, isOriginal) || isRestored {
+			continue
+		}
+		if err := t.change(ctx, wire.MirrorChange{Op: wire.ExpireMirrorTopic, TopicID: topic.ID}); err != nil {
+			t.logger.Debug("cannot let a deleted topic expire", "topic", topic.Name, "error", err)
+		}
+	}
 }
 
 // describeRecreated returns a message for each topic of the source that an old copy keeps from being

@@ -1,6 +1,7 @@
 package mirror_test
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -52,4 +53,35 @@ func TestStandbyAndFailoverKeepUnfinishedJobs(t *testing.T) {
 		return local.ProduceSync(t.Context(), &kgo.Record{Topic: "t"}).FirstErr()
 	})
 	expectJob("after the failover")
+}
+
+func TestCopyOfADeletedTopicExpiresOnceNoUndeleteIsPossible(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("waits for a snapshot")
+	}
+	const checks = "log.retention.check.interval.ms=50"
+	topics := []cluster.Topic{{Name: "t", Partitions: 1}}
+	source := startCluster(t, cluster.Options{Topics: topics, Configs: []string{"log.retention.ms=200"}})
+	client := connect(t, source)
+	must(t, client.ProduceSync(t.Context(), &kgo.Record{Topic: "t"}).FirstErr())
+	s := startStandby(t, source, checks)
+	local := kadm.NewClient(connect(t, s.Cluster))
+	offset := func(list func(context.Context, ...string) (kadm.ListedOffsets, error)) int64 {
+		listed, _ := list(t.Context(), "t")
+		return listed["t"][0].Offset
+	}
+	s.syncUntil("the record is copied", func() bool { return offset(local.ListEndOffsets) == 1 })
+
+	_, err := kadm.NewClient(client).DeleteTopic(t.Context(), "t")
+	must(t, err)
+	deleted := time.Now()
+	s.syncUntil("a snapshot leaves the topic out", func() bool { return time.Since(deleted) > 12*time.Second })
+	if offset(local.ListStartOffsets) != 0 {
+		t.Fatal("the record has expired although the source can restore its topic")
+	}
+	noUndelete := []kadm.AlterConfig{{Name: "moldau.undelete.retention.ms", Value: new("0")}}
+	_, err = kadm.NewClient(client).AlterBrokerConfigs(t.Context(), noUndelete)
+	must(t, err)
+	s.syncUntil("the record has expired", func() bool { return offset(local.ListStartOffsets) == 1 })
 }

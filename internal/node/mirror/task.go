@@ -344,6 +344,7 @@ func (t *task) sync(ctx context.Context) error {
 	t.noteMoldauSource(ctx, source) // before the first topic is created
 	schemasErr := t.syncSchemas(ctx, source)
 	topicsErr := errors.Join(t.copyTopics(ctx, source), t.resumeRestored(ctx, source))
+	t.expireDeleted(ctx, source)
 	conflictsErr := t.findings().schemas.conflictsOf(t.followedTopics())
 	queuesErr := t.copyQueueConfigs(ctx, source.client, groups)
 	if groupsErr == nil {

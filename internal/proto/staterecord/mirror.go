@@ -67,6 +67,9 @@ type MirrorTopic struct {
 	// Reversals counts how often the direction of the copying has changed. If two topics name each
 	// other as their source, the one with the higher count has copied last.
 	Reversals int32
+	// Expires is set once the source can no longer restore the topic, which it has deleted. The copy
+	// then applies its own retention.
+	Expires bool
 }
 
 // CommonEnd is the offset from which a mirror in the other direction can continue after a promotion.
@@ -96,6 +99,7 @@ func (t *MirrorTopic) fields(c *codec) {
 	c.tags(
 		tag{0, len(t.CommonEnds) > 0, commonEnds},
 		tag{1, t.Reversals != 0, func(c *codec) { int32Field(c, &t.Reversals) }},
+		tag{2, t.Expires, func(c *codec) { c.bool(&t.Expires) }},
 	)
 }
 

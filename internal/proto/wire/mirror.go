@@ -39,6 +39,8 @@ const (
 	SetMirrorState MirrorOp = "set-state"
 	// StopMirrorTopic stops the topic with TopicID for a Reason.
 	StopMirrorTopic MirrorOp = "stop-topic"
+	// ExpireMirrorTopic applies the retention to the topic with TopicID, if the source has deleted it.
+	ExpireMirrorTopic MirrorOp = "expire-topic"
 	// StopMirrorPartition stops Partition of the topic with TopicID for a Reason.
 	StopMirrorPartition MirrorOp = "stop-partition"
 	// SkipMirrorOffsets notes that Partition of the topic with TopicID lacks the offsets Skipped.

@@ -152,7 +152,8 @@ func (m *Manager) resolveSettings(
 		}
 	}
 	retentionRollMs := t.RetentionRollMs() // a copy frees only whole segments too
-	if mirror.ReadOnly() {                 // it is copied from another cluster, whose log start offset it follows
+	// A copy of a topic in another cluster follows the log start offset there.
+	if mirror.ReadOnly() && !mirror.Expires {
 		t.RetentionMs = -1
 		t.RetentionBytes = -1
 	}
