@@ -369,8 +369,8 @@ func diagnose(
 	return problem, true
 }
 
-// ExplainStalledWrites returns why a topic does not accept writes with acks=all, or nil if its metadata
-// shows no reason. Producers retry such a failure silently.
+// ExplainStalledWrites returns why a topic does not accept writes with acks=all, or nil if it finds
+// no reason. Producers retry such a failure silently.
 func (cl *Client) ExplainStalledWrites(ctx context.Context, topic string) error {
 	ctx, cancel := context.WithTimeout(ctx, cl.allowForDistance(probeTimeout))
 	defer cancel()
@@ -388,5 +388,5 @@ func (cl *Client) ExplainStalledWrites(ctx context.Context, topic string) error 
 				kerr.NotEnoughReplicas.Message)
 		}
 	}
-	return nil
+	return cl.explainRefusedWrites(ctx, details[topic])
 }

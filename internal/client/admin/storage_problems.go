@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/twmb/franz-go/pkg/kadm"
+
 	"github.com/moldau/moldau/internal/proto/adminop"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -23,6 +25,23 @@ func (cl *Client) storageProblems(ctx context.Context, brokers []int32) (problem
 		}
 	}
 	return problems, warnings
+}
+
+// explainRefusedWrites returns why a leader of a topic refuses its records for lack of space, or nil.
+func (cl *Client) explainRefusedWrites(ctx context.Context, topic kadm.TopicDetail) error {
+	var leaders []int32
+	for _, p := range topic.Partitions {
+		leaders = append(leaders, p.Leader)
+	}
+	leaders = slices.Compact(slices.Sorted(slices.Values(leaders)))
+	for i, report := range collectReports(ctx, cl, leaders, adminop.ListStorageProblems) {
+		for _, p := range report {
+			if p.Condition == wire.DirFull || (p.Condition == wire.HeldByQueue && p.Topic == topic.Topic) {
+				return fmt.Errorf("broker %d: %s", leaders[i], p.Message)
+			}
+		}
+	}
+	return nil
 }
 
 // addSpaceConditions sets Full and LowOnSpace. The free space does not tell them, because only a broker

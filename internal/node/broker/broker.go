@@ -454,6 +454,7 @@ func (b *Broker) serve(context.Context) error {
 		})
 	}
 	tasks.Go("check share groups", b.checkShareGroups)
+	tasks.Every("queue holds", holdReviewInterval, func() { b.reviewQueueHolds(tasks.Context()) })
 	tasks.Go("interrupted transactions", b.markers.ResolveInterrupted)
 	tasks.Go("crash recovery", func(ctx context.Context) { b.txnRecovery.Run(ctx, b.markers) })
 	// At shutdown, the listeners close before the logs, so that clients see no storage errors.

@@ -4,12 +4,9 @@ import (
 	"context"
 	"net"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
-
 	"github.com/moldau/moldau/internal/config"
 	"github.com/moldau/moldau/internal/core/registry"
 	"github.com/moldau/moldau/internal/node/mirror"
-	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // newMirrorTasks creates the manager of the mirrors, which copy topics from other clusters. It is
@@ -30,12 +27,7 @@ func (b *Broker) newMirrorTasks() *mirror.Manager {
 		CopySchemas:  b.copySchemas,
 		ShareState:   b.shareState.DoAll,
 		OpenSource:   b.openMirrorSource,
-		Request: func(ctx context.Context, id ident.BrokerID, req kmsg.Request) (kmsg.Response, error) {
-			if id == b.config.NodeID {
-				return b.api.ServeLocal(ctx, req)
-			}
-			return b.brokers.Request(ctx, id, req)
-		},
+		Request:      b.sendToBroker,
 		// Access lets a client in this process connect with the node's own authority.
 		Access: func() (string, func(context.Context, string) (net.Conn, error)) {
 			access := b.NodeAccess()

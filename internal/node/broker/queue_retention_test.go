@@ -3,9 +3,14 @@ package broker
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
+
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/config"
 	"github.com/moldau/moldau/internal/core/share"
 	"github.com/moldau/moldau/internal/node/replication/partition"
@@ -24,9 +29,21 @@ func (c *shareFetchTest) expectStartAfterAMinute(want moldau.Offset) {
 	}
 }
 
+// startQueue makes "g" a queue that its coordinator knows, at the given offset of "t".
+func (c *shareFetchTest) startQueue(start int64, configs ...string) {
+	c.t.Helper()
+	var offsets kadm.Offsets
+	offsets.Add(kadm.Offset{Topic: "t", At: start})
+	altered, err := c.adminClient().AlterShareGroupOffsets(c.context(), "g", offsets)
+	if err != nil || altered.Error() != nil {
+		c.t.Fatal(err, altered)
+	}
+	c.configureGroup(append(configs, asQueue)...)
+}
+
 func TestRetentionKeepsUnfinishedJobs(t *testing.T) {
 	withShareFetch(t, 1, shortRetention, func(c *shareFetchTest) {
-		c.configureGroup(asQueue, tenRecords, "moldau.queue.paused=true")
+		c.startQueue(0, tenRecords, "moldau.queue.paused=true")
 		c.produceBatch("t", 0, 2, 1)
 		c.expectStartAfterAMinute(0)
 		c.produceBatch("t", 0, 2, 1)
@@ -53,7 +70,7 @@ func TestRetentionKeepsUnfinishedJobs(t *testing.T) {
 func TestSettingAnInheritedRetentionReleasesJobs(t *testing.T) {
 	withShareFetch(t, 1, shortRetention, func(c *shareFetchTest) {
 		c.alterTopic("t", "retention.ms=7000", config.InheritedRetentionKey+"=7000") // as after a failover
-		c.configureGroup(asQueue)
+		c.startQueue(0)
 		c.produceBatch("t", 0, 1, 1)
 		c.expectStartAfterAMinute(0)
 		c.alterTopic("t", "retention.ms=7000")
@@ -65,7 +82,7 @@ func TestRetentionDoesNotWaitForOthers(t *testing.T) {
 	withShareFetch(t, 1, shortRetention, func(c *shareFetchTest) {
 		c.produceBatch("t", 0, 1, 1)
 		c.expectStartAfterAMinute(1) // a plain share group
-		c.configureGroup(asQueue)
+		c.startQueue(1)
 		c.produceBatch("t", 0, 1, 1)
 		c.expectStartAfterAMinute(1)
 		if _, err := c.adminClient().AlterTopicConfigs(c.context(), alterConfigs([]string{"retention.ms=7000"}), "t"); err != nil {
@@ -78,7 +95,7 @@ func TestRetentionDoesNotWaitForOthers(t *testing.T) {
 func TestLowSpaceRefusesTheProducersOfAHeldTopic(t *testing.T) {
 	withShareFetch(t, 1, shortRetention, func(c *shareFetchTest) {
 		c.createTopic("other", 1, 1)
-		c.configureGroup(asQueue)
+		c.startQueue(0)
 		c.produceBatch("t", 0, 1, 1)
 		c.produceBatch("other", 0, 1, 1)
 		c.expectStartAfterAMinute(0)
@@ -88,6 +105,9 @@ func TestLowSpaceRefusesTheProducersOfAHeldTopic(t *testing.T) {
 		}
 		if got := held.HoldRefusal(partition.Space{}) + c.replicaOn(1, "other").HoldRefusal(low); got != "" {
 			c.t.Error(got)
+		}
+		if got := held.HoldRefusal(partition.Space{Level: partition.SpaceLow, Total: 1 << 30}); got != "" {
+			c.t.Errorf("for one record on a large disk: %s", got)
 		}
 		if _, code := c.broker(1).shares.Purge(c.context(), "g", c.topic("t"), 0, 1); code != errcode.None {
 			c.t.Fatal(code)
@@ -102,12 +122,45 @@ func TestTieredRetentionKeepsUnfinishedJobs(t *testing.T) {
 	withTieredCluster(t, 1, append(shortRetention, shareFetchConfigs...), func(tiered *tieredCluster) {
 		c := &shareFetchTest{testCluster: tiered.testCluster}
 		c.createTopic("t", 1, 1, "remote.storage.enable=true", "segment.ms=100", "local.retention.ms=1")
-		c.configureGroup(asQueue)
+		c.startQueue(0)
 		tiered.fill(3)
 		tiered.awaitTiered()
 		c.expectStartAfterAMinute(0)
 		c.expectPage(1, "/healthz", holdWarning)
-		c.resetGroup("t", 3)
+		c.startQueue(3)
 		c.expectStartAfterAMinute(3)
+	})
+}
+
+func TestHoldEndsWithItsGroup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3, shortRetention...)
+		c.createTopic("t", 1, 3)
+		client := c.client()
+		spec := queue.Spec{Name: "g", Topic: "t", UseExisting: true}
+		create := func() {
+			if _, err := queue.Create(c.context(), admin.NewClient(client), spec); err != nil {
+				t.Fatal(err)
+			}
+		}
+		expectStart := func(want moldau.Offset) {
+			t.Helper()
+			<-time.After(time.Minute)
+			if start := c.replicaOn(c.leader("t", 0), "t").LogStart(); start != want {
+				t.Fatalf("the log starts at %d, want %d", start, want)
+			}
+		}
+		create()
+		c.produce("t", "job")
+		expectStart(0)
+
+		if _, err := kadm.NewClient(client).DeleteGroup(c.context(), "g"); err != nil {
+			t.Fatal(err)
+		}
+		expectStart(1)
+
+		create()
+		c.produce("t", "job")
+		expectStart(1)
 	})
 }

@@ -24,17 +24,19 @@ type Suspect struct {
 // A StorageCondition is the kind of a StorageProblem.
 type StorageCondition string
 
-// The conditions. All but DirLowOnSpace make /healthz fail.
+// The conditions. All but DirLowOnSpace and HeldByQueue make /healthz fail.
 const (
 	DirOffline        StorageCondition = "offline"
 	DirFull           StorageCondition = "full" // produce requests are rejected
 	DirLowOnSpace     StorageCondition = "low-on-space"
 	NotFullyCompacted StorageCondition = "not-fully-compacted" // of a partition
+	HeldByQueue       StorageCondition = "held-by-queue"       // the produce requests of a topic are rejected
 )
 
 // StorageProblem is a problem of a log directory, or of the compaction of a log.
 type StorageProblem struct {
 	Condition StorageCondition `json:"condition"`
-	Dir       string           `json:"dir,omitempty"` // the path of the log directory that has the condition
-	Message   string           `json:"message"`       // as in /healthz
+	Dir       string           `json:"dir,omitempty"`   // the path of the log directory that has the condition
+	Topic     string           `json:"topic,omitempty"` // with HeldByQueue
+	Message   string           `json:"message"`         // as in /healthz
 }

@@ -55,6 +55,22 @@ func (lm *Manager) StorageProblems() []wire.StorageProblem {
 	for _, message := range compactionProblems(hosted, lm.CleanerStatus()) {
 		all = append(all, wire.StorageProblem{Condition: wire.NotFullyCompacted, Message: message})
 	}
+	return append(all, holdProblems(hosted)...)
+}
+
+// holdProblems describes the topics whose producers are refused because of a queue. hosted is sorted.
+func holdProblems(hosted []*partition.Partition) (all []wire.StorageProblem) {
+	for _, p := range hosted {
+		topic := p.Name.Topic
+		isListed := len(all) > 0 && all[len(all)-1].Topic == topic
+		if isListed || len(p.HoldingQueues()) == 0 {
+			continue
+		}
+		if refusal := p.HoldRefusal(p.LogDir().Space()); refusal != "" {
+			message := fmt.Sprintf("the producers of topic %s are refused: %s", topic, refusal)
+			all = append(all, wire.StorageProblem{Condition: wire.HeldByQueue, Topic: topic, Message: message})
+		}
+	}
 	return all
 }
 

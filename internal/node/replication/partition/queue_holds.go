@@ -3,6 +3,7 @@ package partition
 import (
 	"fmt"
 	"maps"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -17,6 +18,11 @@ import (
 type queueHolds struct {
 	positions atomic.Pointer[map[string]*QueuePosition] // by queue; replaced with the partition's mutex held
 	expiry    atomic.Pointer[expiry]
+	// released has the queues whose groups do not exist, although their configs do. Each has the end of the
+	// records that had expired when that was found, so an outdated entry gives up no job of a new queue.
+	released atomic.Pointer[map[string]moldau.Offset]
+	// topicBytes is what queues keep past the retention in all partitions of the topic in this log directory.
+	topicBytes atomic.Int64
 }
 
 // expiry is the offset up to which the last retention check would have deleted if there were no queues.
@@ -56,10 +62,67 @@ func (p *Partition) changeQueuePositions(change func(map[string]*QueuePosition))
 }
 
 func (p *Partition) queuePosition(queue string) moldau.Offset {
+	if end, isReleased := p.releasedEnd(queue); isReleased {
+		return end
+	}
 	if all := p.holds.positions.Load(); all != nil && (*all)[queue] != nil {
 		return moldau.Offset((*all)[queue].offset.Load())
 	}
 	return 0
+}
+
+func (p *Partition) releasedEnd(queue string) (end moldau.Offset, isReleased bool) {
+	if all := p.holds.released.Load(); all != nil {
+		end, isReleased = (*all)[queue]
+	}
+	return end, isReleased
+}
+
+// ReviewHolds ends the holds of the queues that have been deleted, and measures the others. hosted has all
+// partitions of the broker. isDeleted may block. It must be called regularly, by one goroutine.
+func ReviewHolds(hosted []*Partition, isDeleted func(queue string) bool) {
+	type place struct {
+		topic string
+		dir   *Directory
+	}
+	sums := map[place]int64{}
+	var affected []*Partition
+	for _, p := range hosted {
+		if e := p.holds.expiry.Load(); e != nil {
+			affected = append(affected, p)
+			p.releaseDeletedQueues(e, isDeleted)
+			sums[place{p.Name.Topic, p.LogDir()}] += p.heldBytes(e)
+		}
+	}
+	for _, p := range affected {
+		p.holds.topicBytes.Store(sums[place{p.Name.Topic, p.LogDir()}])
+	}
+}
+
+func (p *Partition) releaseDeletedQueues(e *expiry, isDeleted func(queue string) bool) {
+	holding := p.HoldingQueues()
+	var released map[string]moldau.Offset
+	for _, queue := range e.settings.Queues {
+		_, wasReleased := p.releasedEnd(queue)
+		if (wasReleased || slices.Contains(holding, queue)) && isDeleted(queue) {
+			if released == nil {
+				released = map[string]moldau.Offset{}
+			}
+			released[queue] = e.end
+		}
+	}
+	if released != nil || p.holds.released.Load() != nil {
+		p.holds.released.Store(&released)
+	}
+}
+
+// heldBytes returns the size of the local segments that only queues keep.
+func (p *Partition) heldBytes(e *expiry) int64 {
+	log, first := p.Log(), p.heldFrom()
+	if log == nil || first == nil || len(p.HoldingQueues()) == 0 {
+		return 0
+	}
+	return log.SizeFrom(max(*first, log.Start())) - log.SizeFrom(e.end)
 }
 
 // heldFrom returns the first offset that retention.ms must not delete, or nil if there is none.
@@ -106,7 +169,8 @@ func (p *Partition) HoldingQueues() (queues []string) {
 		return nil
 	}
 	for _, queue := range e.settings.Queues {
-		if max(p.queuePosition(queue), p.LogStart()) < e.end {
+		_, isReleased := p.releasedEnd(queue)
+		if !isReleased && max(p.queuePosition(queue), p.LogStart()) < e.end {
 			queues = append(queues, queue)
 		}
 	}
@@ -122,13 +186,14 @@ func DescribeHold(queue, topic string) string {
 }
 
 // HoldRefusal returns why producers are refused although the disk is not full, or "". A queue that nobody
-// works on would otherwise fill it for all topics. The held records of a tiered topic leave the disk.
+// works on would otherwise fill it for all topics. The held records of a tiered topic leave the disk, and
+// less than a tenth of the threshold for low space is not its cause.
 func (p *Partition) HoldRefusal(space Space) string {
 	if space.Level < SpaceLow || p.Settings().Tier.Enabled {
 		return ""
 	}
 	queues := p.HoldingQueues()
-	if len(queues) == 0 {
+	if len(queues) == 0 || p.holds.topicBytes.Load() < lowThreshold(space.Total, space.Reserve)/10 {
 		return ""
 	}
 	return "disk space is low, and " + DescribeHold(queues[0], p.Name.Topic)
