@@ -161,6 +161,9 @@ func formatSnapshot(s mirrorctl.SnapshotReport) string {
 	if !s.TakenAt.IsZero() {
 		text = s.TakenAt.Format(time.RFC3339)
 	}
+	if len(s.Joining) > 0 {
+		text += " (without " + strings.Join(s.Joining, ", ") + ")"
+	}
 	switch {
 	case s.Damage != "":
 		return text + "; the failover to it was not consistent: " + command.Printable(s.Damage)

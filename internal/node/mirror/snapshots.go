@@ -140,6 +140,7 @@ func (t *task) describeSnapshot(copies mirrortask.Copies) (r mirrorctl.SnapshotR
 	if last := im.MirrorSnapshot(t.mirror.Name); (isInUse || r.FailedOver) && !last.Provisional {
 		r.TakenAt = time.UnixMilli(last.TakenMs).UTC()
 		r.Damage = last.Damage // why the failover to it was not consistent after all, or ""
+		r.Joining = failover.JoiningTopics(im, t.mirror.Name)
 		r.LaterRecords = failover.LaterRecords(im, t.mirror.Name, failover.Positions(copies))
 	}
 	if err := t.keeper.Problem(); err != nil && !r.FailedOver {

@@ -97,6 +97,8 @@ type SnapshotReport struct {
 	Stopped bool `json:"stopped,omitempty"`
 	// LaterRecords counts the copied offsets that follow the snapshot, which a failover to it removes.
 	LaterRecords int64 `json:"laterRecords"`
+	// Joining names the topics that were selected again or reversed, and that it does not cover yet.
+	Joining []string `json:"joining,omitempty"`
 	// FailedOver reports that the mirror has returned to it. Damage says why that was not consistent after all.
 	FailedOver bool   `json:"failedOver,omitempty"`
 	Damage     string `json:"damage,omitempty"`

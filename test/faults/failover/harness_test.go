@@ -112,6 +112,7 @@ func (c cluster) run(t *testing.T, args ...string) string {
 type snapshotStatus struct {
 	TakenAt    time.Time
 	FailedOver bool
+	Joining    []string
 }
 
 // awaitSnapshot waits until a mirror has a snapshot for which done is true.
@@ -127,7 +128,7 @@ func (c cluster) awaitSnapshot(t *testing.T, mirror string, done func(snapshotSt
 	})
 }
 
-func exists(s snapshotStatus) bool { return !s.TakenAt.IsZero() }
+func exists(s snapshotStatus) bool { return !s.TakenAt.IsZero() && s.Joining == nil }
 
 func (c cluster) createMirror(t *testing.T, name, topics string) {
 	t.Helper()
@@ -208,7 +209,7 @@ func freezeSnapshot(t *testing.T, source, standby cluster) {
 func (c cluster) awaitNewSnapshot(t *testing.T) {
 	t.Helper()
 	now := time.Now()
-	c.awaitSnapshot(t, "prod", func(s snapshotStatus) bool { return s.TakenAt.After(now) })
+	c.awaitSnapshot(t, "prod", func(s snapshotStatus) bool { return s.TakenAt.After(now) && s.Joining == nil })
 }
 
 // awaitOutput repeats a command until its output matches the regular expression.

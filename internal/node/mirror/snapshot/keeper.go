@@ -127,6 +127,8 @@ func (k *Keeper) Run(ctx context.Context) {
 		case last != nil && !last.Provisional && len(failover.JoiningTopics(k.opt.Image(), k.opt.Mirror)) == 0:
 			wait = interval - clock.Now().Sub(began)
 			backoff = delayMin
+		default:
+			wait = delayMin
 		}
 		if env.Sleep(ctx, clock, max(wait, 0)) != nil {
 			return
