@@ -69,6 +69,7 @@ func Check(previous, next *Schema, direction Direction, policy Policy) ([]Incomp
 	if direction == Forward {
 		reader, writer = writer, reader
 		c.reader, c.writer = c.writer, c.reader
+		c.isWriterNewer = true
 	}
 	problems := reader.model.checkReads(writer.model, c)
 	if c.stepsLeft < 0 {
@@ -115,6 +116,7 @@ const (
 type checker struct {
 	reader, writer string // the names of the two schemas in error texts
 	isLenient      bool
+	isWriterNewer  bool
 	stepsLeft      int // negative once the budget is exceeded
 	depth          int
 	// results has the pairs that were compared or are being compared.

@@ -74,12 +74,31 @@ func recordedPairs(t testing.TB) (pairs []pair) {
 
 func TestRecordedVerdicts(t *testing.T) {
 	t.Parallel()
-	// Confluent accepts these, although a reader would misread.
-	isRefused := map[string]bool{"renumber field": true, "decimal scale": true, "date to time-millis": true}
+	// Our verdict differs where Confluent accepts what a reader would misread, or refuses what
+	// it would read correctly.
+	ours := map[Type]map[string]string{
+		Avro: {"decimal scale": "-", "date to time-millis": "-"},
+		Protobuf: {
+			"renumber field":                         "-",
+			"reuse reserved number":                  "-",
+			"fixed32 to sfixed32":                    "-",
+			"one field into new oneof, type changed": "-",
+			"int32 to int64":                         "B",
+			"int32 to bool":                          "F",
+			"string to bytes":                        "B",
+			"message to bytes":                       "B",
+			"int32 to repeated":                      "B",
+			"optional int32 to repeated":             "B",
+			"string to repeated":                     "B",
+			"map to repeated pair":                   "B",
+			"map to repeated AEntry":                 "B",
+			"proto2: add required":                   "F",
+			"proto2: optional string to required":    "F",
+			"proto2: optional int32 to required":     "F",
+		},
+	}
 	for _, p := range recordedPairs(t) {
-		if isRefused[p.Name] {
-			p.Verdict = "-"
-		}
+		p.Verdict = cmp.Or(ours[p.Type][p.Name], p.Verdict)
 		p.check(t)
 	}
 }
@@ -133,17 +152,17 @@ func TestAvroVerdicts(t *testing.T) {
 func TestProtobufVerdicts(t *testing.T) {
 	t.Parallel()
 	for _, row := range [][3]string{
-		{`message M { map<string, int32> a = 1; }`, `message M { map<string, int64> b = 1; }`, "BF"},
+		{`message M { map<string, int32> a = 1; }`, `message M { map<string, int64> b = 1; }`, "B"},
 		{`message M { map<string, int32> a = 1; }`, `message M { map<int32, int32> a = 1; }`, "-"},
 		{`message M { map<string, int32> a = 1; }`, `message M {}`, "BF"},
 		{`message M { map<string, M> a = 1; }`, `message M { repeated .M.AEntry a = 1;
 			message AEntry { option map_entry = true; string key = 1; M value = 2; } }`, "BF"},
 		{`message M { message N { int32 a = 1; } }`, `message M { message N { string a = 1; } }`, "-"},
 		{`message M { N n = 1; message N {} } message N {}`, `message M { .N n = 1; message N {} } message N {}`, "-"},
-		{`message M { M m = 1; }`, `message M { repeated M m = 1; }`, "BF"},
+		{`message M { M m = 1; }`, `message M { repeated M m = 1; }`, "B"},
 		{`message M { E e = 1; enum E { A = 0; } }`, `message M { F e = 1; enum F { B = 0; } }`, "BF"},
 		{`message M { fixed32 a = 1; }`, `message M { fixed64 a = 1; }`, "-"},
-		{`message M { sint32 a = 1; }`, `message M { sint64 a = 1; }`, "BF"},
+		{`message M { sint32 a = 1; }`, `message M { sint64 a = 1; }`, "B"},
 		{`message M { oneof o { int32 a = 1; } }`, `message M { oneof o { string a = 1; } }`, "-"},
 		{`message M { oneof o { int32 a = 1; } oneof p { int32 b = 2; } }`, `message M { oneof q { int32 a = 1; int32 b = 2; } }`, "F"},
 		{`message M { optional int32 a = 1; }`, `message M { optional string a = 1; }`, "-"},

@@ -64,6 +64,46 @@ func TestProtobufMisreadings(t *testing.T) {
 	}
 }
 
+// The cases follow the section "Updating A Message Type" of the language guide.
+func TestProtobufUpdates(t *testing.T) {
+	t.Parallel()
+	enum := func(values string) string { return `optional E e = 1; enum E { ` + values + ` }` }
+	aliased := enum(`option allow_alias = true; NEW = 0; PAYED = 1; PAID = 1;`)
+	for _, row := range [][3]string{
+		{`optional int64 a = 1;`, `optional int32 a = 1;`, "F"},
+		{`optional uint32 a = 1;`, `optional int64 a = 1;`, "B"},
+		{`optional int32 a = 1;`, `optional uint64 a = 1;`, "-"},
+		{`optional bool a = 1;`, `optional uint32 a = 1;`, "B"},
+		{`optional sint32 a = 1;`, `optional sint64 a = 1;`, "B"},
+		{`optional fixed32 a = 1;`, `optional sfixed32 a = 1;`, "-"},
+		{`optional string a = 1;`, `optional bytes a = 1;`, "B"},
+		{`optional M a = 1;`, `optional bytes a = 1;`, "B"},
+		{`map<string, int64> a = 1;`, `map<string, int32> a = 1;`, "F"},
+		{`map<string, bool> a = 1;`, `repeated P a = 1; message P { optional string k = 1; optional bool v = 2; }`, "B"},
+		{`optional string a = 1;`, `repeated string a = 1;`, "B"},
+		{`optional int32 a = 1;`, `repeated int32 a = 1;`, "B"},
+		{`optional string a = 1;`, `required string a = 1;`, "F"},
+		{`required string a = 1;`, ``, "B"},
+		{`optional int32 a = 1;`, `oneof o { string a = 1; }`, "-"},
+		{`optional int32 a = 1 [default = 1];`, `optional int32 a = 1 [default = 2];`, "-"},
+		{`optional int32 a = 1 [default = 0];`, `optional int32 a = 1;`, "BF"},
+		{`optional int32 a = 1;`, `reserved 1;`, "BF"},
+		{`reserved 1 to 5;`, `optional int32 b = 5;`, "-"},
+		{`reserved 1; reserved "a";`, `optional int32 a = 1;`, "BF"},
+		{enum(`NEW = 0; PAID = 1;`), `optional int32 e = 1;`, "BF"},
+		{enum(`NEW = 0; PAID = 1;`), `optional int64 e = 1;`, "B"},
+		{enum(`NEW = 0; PAYED = 1;`), aliased, "BF"},
+		{aliased, enum(`NEW = 0; PAID = 1;`), "BF"},
+		{aliased, enum(`NEW = 0; PAYED = 1;`), "BF"},
+		{enum(`NEW = 0; PAID = 1;`), enum(`NEW = 0; PAID = 2;`), "-"},
+		{enum(`NEW = 0; PAID = 1;`), enum(`NEW = 0; reserved 1;`), "BF"},
+		{enum(`NEW = 0; reserved 1;`), enum(`NEW = 0; SENT = 1;`), "-"},
+	} {
+		message := func(fields string) string { return `syntax = "proto2"; message M { ` + fields + ` }` }
+		pair{Type: Protobuf, Old: message(row[0]), New: message(row[1]), Verdict: row[2]}.check(t)
+	}
+}
+
 func TestRegisteredMisreadingsDoNotBlockASubject(t *testing.T) {
 	t.Parallel()
 	parse := func(fields ...string) *Schema {

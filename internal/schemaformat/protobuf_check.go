@@ -9,9 +9,8 @@ import (
 // pairs messages and oneofs by name, and fields by number. Records name their message, so the
 // reader must have each message of the writer.
 //
-// It accepts these changes although they can lose or misread values: using a reserved number again,
-// changing a field's type while it moves into or out of a oneof, making a field without a label
-// repeated, and changing the label of a string, bytes or message field, even to required.
+// A change that the guide calls compatible only for some values passes in the direction in which the
+// reader gets every value that the writer can have (protobuf_values.go).
 //
 // Each call of spend takes steps from a budget. Once that is spent, the whole check fails as too
 // complex.
@@ -66,6 +65,7 @@ func (c protoChecker) compareMessages(reader, writer protoSymbol, at *path) []pr
 		readerFields, writerFields := fieldsOf(reader), fieldsOf(writer)
 		problems := c.compareFields(readerFields, writerFields, at)
 		problems = c.merge(problems, c.compareFieldNumbers(reader.message, writer.message, at))
+		problems = c.merge(problems, c.findReusedNumbers(reader.message, writer.message, at))
 		return c.merge(problems, c.compareOneofs(readerFields, writerFields, at))
 	})
 }
@@ -97,14 +97,8 @@ func (c protoChecker) compareFields(readerFields, writerFields []protoField, at 
 		case !isWritten && f.label == "required":
 			problems = c.merge(problems, c.problemf(at.child(f.GetName()), "%s requires field %d, and %s does not "+
 				"write it", c.reader, f.GetNumber(), c.writer))
-		case isWritten && f.oneof == other.oneof:
+		case isWritten:
 			problems = c.merge(problems, c.compareField(read[f.GetNumber()], other, at.child(f.GetName())))
-		}
-	}
-	for _, f := range writerFields {
-		if _, isRead := read[f.GetNumber()]; !isRead && f.label == "required" {
-			problems = c.merge(problems, c.problemf(at.child(f.GetName()), "%s requires field %d, and %s does not "+
-				"have it", c.writer, f.GetNumber(), c.reader))
 		}
 	}
 	return problems
@@ -145,29 +139,30 @@ func (c protoChecker) compareOneofs(readerFields, writerFields []protoField, at 
 func (c protoChecker) compareField(reader, writer protoField, at *path) []problem {
 	readerType := c.readerSchema.typeOf(reader.fieldProto)
 	writerType := c.writerSchema.typeOf(writer.fieldProto)
-	if readerType.encoding != writerType.encoding && !isMoved(readerType, writerType) {
+	keepsBytes := readerType.name == "bytes" && writerType.isMessage && !isGroup(writer.fieldProto)
+	listsEntries := writerType.encoding == mapEncoding && readerType.isMessage && !isGroup(reader.fieldProto)
+	isSameEncoding := readerType.encoding == writerType.encoding || isMoved(readerType, writerType)
+	if !isSameEncoding && !keepsBytes && !listsEntries {
 		return c.problemf(at, "%s expects %s in field %d and cannot read %s, which %s writes",
 			c.reader, readerType.name, reader.GetNumber(), writerType.name, c.writer)
 	}
-	if problems := c.compareEnumNumbers(readerType.symbol.enum, writerType.symbol.enum, at); problems != nil {
+	problems := c.compareValues(readerType, writerType, at)
+	problems = c.merge(problems, c.compareLabels(reader, writer, at))
+	problems = c.merge(problems, c.compareDefaults(reader, writer, at))
+	problems = c.merge(problems, c.compareEnumNumbers(readerType.symbol.enum, writerType.symbol.enum, at))
+	if problems != nil {
 		return problems
 	}
 	// compareDeclared reaches the messages of the file itself, unless they come from another package.
 	isDeclared := readerType.symbol.file == c.readerSchema.root && readerType.name == writerType.name
 	switch {
-	case readerType.encoding == mapEncoding:
+	case writerType.encoding == mapEncoding:
 		// The name of an entry type follows that of its field, which may change.
 		return c.compareOnce(typePair{readerType.symbol.message, writerType.symbol.message}, func() []problem {
 			return c.compareFields(fieldsOf(readerType.symbol), fieldsOf(writerType.symbol), at)
 		})
 	case readerType.isMessage && !isDeclared:
 		return c.compareMessages(readerType.symbol, writerType.symbol, at)
-	// Messages, strings and bytes have the same encoding whether or not they are repeated.
-	case readerType.isMessage || readerType.encoding == bytesEncoding:
-		return nil
-	case reader.label != writer.label && reader.label != "" && writer.label != "":
-		return c.problemf(at, "field %d is %s in %s, but %s in %s, and a numeric field cannot change its label",
-			reader.GetNumber(), reader.label, c.reader, writer.label, c.writer)
 	}
 	return nil
 }

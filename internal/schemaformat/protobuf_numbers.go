@@ -33,6 +33,25 @@ func (c protoChecker) compareFieldNumbers(reader, writer *messageProto, at *path
 	return problems
 }
 
+// findReusedNumbers finds the fields of the newer schema whose numbers the older one reserves. Records from
+// before that have another field there, unless a reserved name shows that it is the same one.
+func (c protoChecker) findReusedNumbers(reader, writer *messageProto, at *path) (problems []problem) {
+	older, newer := writer, reader
+	if c.isWriterNewer {
+		older, newer = newer, older
+	}
+	for _, f := range newer.GetField() {
+		if !c.spend(len(older.GetReservedRange()) + len(older.GetReservedName())) {
+			return nil
+		}
+		if reserves(older, f.GetNumber()) && !slices.Contains(older.GetReservedName(), f.GetName()) {
+			problems = c.merge(problems, c.misreadingf(at.child(f.GetName()), "the old schema reserves the number %d, "+
+				"which earlier records use for another field; take an unused one", f.GetNumber()))
+		}
+	}
+	return problems
+}
+
 // numbersByName takes the first of several fields with one name, which a stored schema can have.
 func numbersByName(m *messageProto) map[string]int32 {
 	numbers := make(map[string]int32)
@@ -74,26 +93,65 @@ func (c protoChecker) compareEnumNumbers(reader, writer *enumProto, at *path) []
 	}
 	return c.compareOnce(typePair{reader, writer}, func() (problems []problem) {
 		c.spend(len(reader.GetValue()) + len(writer.GetValue()))
-		numbers := make(map[string]int32)
-		names := make(map[int32]string)
-		for _, v := range reader.GetValue() {
-			numbers[v.GetName()] = v.GetNumber()
-			names[v.GetNumber()] = v.GetName()
-		}
-		written := make(map[string]bool)
+		read, written := valuesOf(reader), valuesOf(writer)
+		isKept := make(map[int32]bool) // the numbers that have a name in common, perhaps as an alias
 		for _, v := range writer.GetValue() {
-			written[v.GetName()] = true
-		}
-		for _, v := range writer.GetValue() {
-			number, hasName := numbers[v.GetName()]
-			readAs := names[v.GetNumber()]
-			isAlias := hasName && number == v.GetNumber()
-			// If neither name is in the other enum, the value was renamed.
-			if readAs != "" && !isAlias && (hasName || written[readAs]) {
-				problems = c.merge(problems, c.misreadingf(at, "%s would read as %.200s what %s writes as %.200s; "+
-					"keep the numbers of the values", c.reader, readAs, c.writer, v.GetName()))
+			if number, ok := read.numbers[v.GetName()]; ok && number == v.GetNumber() {
+				isKept[number] = true
 			}
 		}
-		return problems
+		for _, v := range writer.GetValue() {
+			number, hasName := read.numbers[v.GetName()]
+			readAs := read.names[v.GetNumber()]
+			_, isOtherValue := written.numbers[readAs]
+			switch {
+			case isKept[v.GetNumber()]:
+			case readAs != "" && (hasName || isOtherValue): // if neither name is in the other enum, it was renamed
+				problems = c.merge(problems, c.misreadingf(at, "%s would read as %.200s what %s writes as %.200s; "+
+					"keep the numbers of the values", c.reader, readAs, c.writer, v.GetName()))
+			case hasName && !c.reservesValue(reader, v.GetNumber()) && !c.reservesValue(writer, number):
+				problems = c.merge(problems, c.misreadingf(at, "the value %.200s has the number %d in %s, but %d in "+
+					"%s; keep the numbers of the values", v.GetName(), number, c.reader, v.GetNumber(), c.writer))
+			}
+		}
+		return c.merge(problems, c.findReusedValues(reader, writer, at))
 	})
+}
+
+// enumValues indexes the values of an enum. A number has the last of its names.
+type enumValues struct {
+	numbers map[string]int32
+	names   map[int32]string
+}
+
+func valuesOf(enum *enumProto) enumValues {
+	values := enumValues{numbers: make(map[string]int32), names: make(map[int32]string)}
+	for _, v := range enum.GetValue() {
+		values.numbers[v.GetName()] = v.GetNumber()
+		values.names[v.GetNumber()] = v.GetName()
+	}
+	return values
+}
+
+// findReusedValues is findReusedNumbers for an enum.
+func (c protoChecker) findReusedValues(reader, writer *enumProto, at *path) (problems []problem) {
+	older, newer := writer, reader
+	if c.isWriterNewer {
+		older, newer = newer, older
+	}
+	for _, v := range newer.GetValue() {
+		if c.reservesValue(older, v.GetNumber()) && !slices.Contains(older.GetReservedName(), v.GetName()) {
+			problems = c.merge(problems, c.misreadingf(at, "the old schema reserves the number %d of %.200s, which "+
+				"earlier records use for another value; take an unused one", v.GetNumber(), v.GetName()))
+		}
+	}
+	return problems
+}
+
+func (c protoChecker) reservesValue(enum *enumProto, number int32) bool {
+	contains := func(r *descriptorpb.EnumDescriptorProto_EnumReservedRange) bool {
+		return r.GetStart() <= number && number <= r.GetEnd() // unlike that of a message, the end is inclusive
+	}
+	isAffordable := c.spend(len(enum.GetReservedRange()) + len(enum.GetReservedName()))
+	return isAffordable && slices.ContainsFunc(enum.GetReservedRange(), contains)
 }

@@ -14,6 +14,9 @@ func TestValidate(t *testing.T) {
 	references := []registry.Reference{{Name: "money.json", Schema: registry.Schema{Text: `{"type":"number"}`}}}
 	for _, c := range []struct{ schema, valid, invalid, want string }{
 		{`{"type":["integer","null"]}`, `1.0`, `1.5`, "has the type number instead of integer or null"},
+		{`{"$ref":"http://json-schema.org/draft-07/schema#"}`, `{"type":"string"}`, `1`, "instead of object or boolean"},
+		{`{"maximum":1,"$schema":"https://json-schema.org/draft/2020-12/schema",` +
+			`"$ref":"https://json-schema.org/draft/2020-12/meta/validation#/$defs/nonNegativeInteger"}`, `1`, `2`, "maximum"},
 		{`{"enum":[{"a":1}]}`, `{"a":1.0}`, `{"a":"1"}`, "not among"},
 		{`{"maximum":9007199254740992}`, `9007199254740992`, `9007199254740993`, "where maximum is"},
 		{`{"minimum":1,"exclusiveMinimum":true}`, `2`, `1`, "where minimum is 1"},

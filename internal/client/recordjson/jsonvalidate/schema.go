@@ -52,6 +52,7 @@ func New(s registry.Schema) (func(document []byte) error, error) {
 type schemaSet struct {
 	resources map[string]*resource // by URL
 	named     map[string]*node     // the references
+	anySchema *node                // see metaschema
 	patterns  patterns
 	// hasUnevaluated means that some schema needs to know which members others have checked.
 	hasUnevaluated bool
@@ -61,6 +62,10 @@ type schemaSet struct {
 func newSchemaSet(s registry.Schema) (*schemaSet, *node, error) {
 	set := &schemaSet{resources: map[string]*resource{}, named: map[string]*node{}}
 	root, err := set.add("schema", s.Text)
+	if err != nil {
+		return nil, nil, err
+	}
+	set.anySchema, err = set.add("moldau:metaschema", `{"type":["object","boolean"],"$defs":{"part":true}}`)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -218,6 +223,9 @@ func (s *schemaSet) resolve(r *resource, reference string) *node {
 	if location != "" {
 		r = s.findResource(r, location)
 	}
+	if r == nil && strings.Contains(location, "://json-schema.org/") {
+		return s.metaschema(fragment)
+	}
 	fragment, err := url.PathUnescape(fragment)
 	if r == nil || err != nil {
 		return nil
@@ -234,6 +242,15 @@ func (s *schemaSet) resolve(r *resource, reference string) *node {
 		}
 	}
 	return n
+}
+
+// metaschema stands in for a part of JSON Schema's own schema, to which a schema may refer without a
+// reference. It checks only that a schema is an object or a boolean.
+func (s *schemaSet) metaschema(fragment string) *node {
+	if fragment == "" {
+		return s.anySchema
+	}
+	return s.anySchema.get("$defs").get("part")
 }
 
 func (s *schemaSet) findResource(base *resource, location string) *resource {
