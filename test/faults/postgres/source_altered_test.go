@@ -338,3 +338,22 @@ func testAlteredTopics(base *rig) {
 		r.awaitEqual(table)
 	}
 }
+
+func TestSourceIgnoresStatementsThatConcernNoOldRows(t *testing.T) {
+	t.Parallel()
+	r := withSource(newRig(t), "")
+	r.exec(strings.ReplaceAll(partitioned+"INSERT INTO @ VALUES (1, 1)", "@", "vacuumed"))
+	r.exec(strings.ReplaceAll(ordinary, "@", "empty"))
+	r.exec(strings.ReplaceAll(partitioned+"INSERT INTO @ VALUES (1, 1)", "@", "refilled"))
+	source := r.stream("vacuumed,empty,refilled", "--verify-interval", "1s")
+	r.awaitEqual("vacuumed")
+	r.exec("VACUUM FULL vacuumed_1")
+	r.exec("ALTER TABLE empty ADD x int NOT NULL DEFAULT 0")
+	r.exec("TRUNCATE refilled_1; INSERT INTO refilled VALUES (2, 2)")
+	r.awaitWarning(source, "refilled", "truncated or rewritten")
+	for _, table := range []string{"vacuumed", "empty"} {
+		if line := loggedWarning(source, table); line != "" {
+			t.Errorf("got a needless warning: %s", line)
+		}
+	}
+}

@@ -16,6 +16,10 @@ import (
 //   - If only the values of old rows may have changed, it is copied again or gets a warning.
 //   - If PostgreSQL cannot send its changes, it waits with a problem, and is copied when that is fixed.
 func (s *session) compareCatalog(ctx context.Context) error {
+	horizon, err := s.readHorizon(ctx)
+	if err != nil {
+		return err
+	}
 	// The version is read first, so that it differs next time if a migration comes in between.
 	version, err := s.readCatalogVersion(ctx)
 	if err != nil {
@@ -23,7 +27,7 @@ func (s *session) compareCatalog(ctx context.Context) error {
 	}
 	isUnchanged := version == s.catalogVersion
 	s.catalogVersion = version
-	return s.compareTables(ctx, func(t *table) bool {
+	err = s.compareTables(ctx, func(t *table) bool {
 		if t.current == nil {
 			return s.isListed(t.Name)
 		}
@@ -34,6 +38,10 @@ func (s *session) compareCatalog(ctx context.Context) error {
 		isComposite := func(c column) bool { return c.FieldLayout != "" }
 		return t.needsCopy() || slices.ContainsFunc(t.current.Columns, isComposite)
 	})
+	if err == nil {
+		s.horizon = horizon
+	}
+	return err
 }
 
 // readCatalogVersion returns a checksum of the transactions that have written the catalog entries of
@@ -155,15 +163,18 @@ func (s *session) adoptDefinition(ctx context.Context, t *table, next *definitio
 	if err != nil {
 		return err
 	}
+	removal, err := s.partitionDifference(ctx, known, next)
+	if err != nil {
+		return err
+	}
 	// Partitions come and go every day, so they cause no copy.
-	if cause := known.partitionDifference(next); cause != "" {
-		s.warnOfRemovedRows(t, cause)
+	if removal != "" {
+		s.warnOfRemovedRows(t, removal)
 	}
 	if attached != "" {
 		s.warn(t, attached)
 	}
-	s.noteConversions(t, next)
-	if err := s.handleDifference(ctx, t, t.differenceUnder(next)); err != nil {
+	if err := s.compareOldRows(ctx, t, next); err != nil {
 		return err
 	}
 	if t.Copy != nil && !t.Copy.IsRead && len(known.rewrittenParts(next)) > 0 {
@@ -214,11 +225,11 @@ func (d *definition) mayHaveOtherKeys(next *definition) bool {
 }
 
 // partitionDifference says why rows may have left a partitioned table without a change, or returns "".
-func (d *definition) partitionDifference(next *definition) string {
+func (s *session) partitionDifference(ctx context.Context, d, next *definition) (string, error) {
 	leaves := 0
 	for _, p := range d.Parts {
 		if now := next.part(p.OID); now == nil || now.AttachedBy != p.AttachedBy {
-			return fmt.Sprintf("the partition %s %s", p.Name, causeDropped)
+			return fmt.Sprintf("the partition %s %s", p.Name, causeDropped), nil
 		}
 		if p.Kind == kindTable {
 			leaves++
@@ -227,10 +238,15 @@ func (d *definition) partitionDifference(next *definition) string {
 	// Replication sends the TRUNCATE of a whole table, but not that of a partition.
 	rewritten := d.rewrittenParts(next)
 	isWholeTable := d.Kind == kindTable || (len(rewritten) == leaves && leaves > 1)
-	if len(rewritten) > 0 && !isWholeTable {
-		return fmt.Sprintf("the partition %s %s", rewritten[0].Name, causeTruncated)
+	if isWholeTable {
+		return "", nil
 	}
-	return ""
+	for _, p := range rewritten {
+		if hasOldRows, err := s.hasOldRows(ctx, next.part(p.OID)); !hasOldRows || err != nil {
+			return fmt.Sprintf("the partition %s %s", p.Name, causeTruncated), err
+		}
+	}
+	return "", nil
 }
 
 // rewrittenParts returns the parts that have another file in next.

@@ -34,6 +34,7 @@ type session struct {
 	reportedRows   int64
 	types          map[declaredType]field // the cache of fieldsOf
 	catalogVersion string                 // at the last comparison
+	horizon        string                 // the result of readHorizon before the last comparison, or ""
 	lastReport     time.Time
 	isReportDue    bool // a commit has followed the last report
 }
