@@ -50,6 +50,9 @@ func withApplication(
 ) func(*cobra.Command, []string) error {
 	return c.WithClient(func(ctx context.Context, cl *command.Client, args []string) error {
 		a, err := streamsadmin.Load(ctx, cl.Admin, args[0], c.Now())
+		if err == nil {
+			err = a.CheckIsApplication()
+		}
 		if err != nil {
 			return err
 		}

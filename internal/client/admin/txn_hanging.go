@@ -77,6 +77,13 @@ func (cl *Client) FindHangingTxns(ctx context.Context, topics []string, before t
 		}
 	}
 	open = slices.DeleteFunc(open, func(o OpenTxn) bool { return o.LastWrite.After(before) })
+	if len(open) > 0 { // the coordinators of a mirror's transactions are in its source
+		mirrors, err := cl.MirroredTopics(ctx)
+		if err != nil {
+			return nil, err
+		}
+		open = slices.DeleteFunc(open, func(o OpenTxn) bool { return mirrors[o.Topic] != "" })
+	}
 	hanging, err := cl.SelectHangingTxns(ctx, open)
 	if err != nil {
 		return nil, err

@@ -92,6 +92,12 @@ func Load(ctx context.Context, cl *admin.Client, name string, now time.Time) (*A
 	default:
 		return nil, groupErr
 	}
+	if a.Group.Type == admin.ShareGroupType {
+		return nil, &admin.Error{
+			Message: name + " is a queue or another share group, not a streams application",
+			Hint:    "moldau queue describe " + humanize.ShellWord(name),
+		}
+	}
 	// libraryOf is "" for an assignor that no stream processing library uses.
 	if p := a.Group.Protocol; p != "" && libraryOf(a.Group.Type, p) == "" {
 		return nil, &admin.Error{
@@ -109,6 +115,20 @@ func Load(ctx context.Context, cl *admin.Client, name string, now time.Time) (*A
 		return nil, groupErr
 	}
 	return a, measureUncommittedLag(ctx, cl, a, now)
+}
+
+// CheckIsApplication returns an error for a group without members that shows no sign of an application. Load
+// accepts it, because a tool that moves offsets leaves nothing else of a stateless one.
+func (a *Application) CheckIsApplication() error {
+	hasSigns := libraryOf(a.Group.Type, a.Group.Protocol) != "" || len(a.topics) > 0 || endsWithError(a.stops)
+	if hasSigns || len(a.Group.Members) > 0 || len(a.offsets) == 0 || a.hasCommittedTask() {
+		return nil
+	}
+	return &admin.Error{
+		Message: a.Group.Name + " seems to be a plain consumer group, not a streams application: " +
+			"it has no internal topics, and no task has committed its offsets",
+		Hint: "moldau group describe " + humanize.ShellWord(a.Group.Name),
+	}
 }
 
 // taskID returns the ID of the task that owns a partition, such as "1_0", or "" if it is unknown.
