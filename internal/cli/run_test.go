@@ -371,7 +371,7 @@ func TestFailedConnectionNamesTheCurrentContext(t *testing.T) {
 	expect()
 }
 
-// pflag 1.1.0 prints --watch[=true|false], so go.mod stays at 1.0.10.
+// By itself, pflag prints --watch[=true|false].
 func TestHelpShowsBooleanFlagsWithoutAValue(t *testing.T) {
 	if help := newShell(t).mustRun("", "topic", "list", "--help"); !strings.Contains(help, "--watch ") {
 		t.Errorf("the help is:\n%s", help)

@@ -58,6 +58,8 @@ contains the broker and tools that work with any Kafka-compatible cluster.`,
 		for _, name := range credentialFlags {
 			flags.Lookup(name).Hidden = cmd != root
 		}
+		cmd.InheritedFlags().VisitAll(showAsSwitch)
+		cmd.LocalFlags().VisitAll(showAsSwitch)
 		printHelp(cmd, args)
 		if cmd != root && !flags.Lookup("bootstrap-server").Hidden {
 			fmt.Fprintln(cmd.OutOrStdout(), "\nThe flags for TLS and SASL are listed in 'moldau --help'.")
@@ -65,6 +67,14 @@ contains the broker and tools that work with any Kafka-compatible cluster.`,
 	})
 	c.root = root
 	return root
+}
+
+// showAsSwitch keeps the help from printing a boolean flag as --dry-run[=true|false]. pflag does that for
+// a value with the method IsBoolFlag, which the wrapper hides.
+func showAsSwitch(f *pflag.Flag) {
+	if f.Value.Type() == "bool" {
+		f.Value = struct{ pflag.Value }{f.Value}
+	}
 }
 
 // checkNoEmptyLists rejects a flag such as --topic "$UNSET". Most such flags narrow a command, which

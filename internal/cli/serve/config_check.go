@@ -68,6 +68,9 @@ func checkConfig(flags *command.ConfigFlags, env command.Environ) configReport {
 	report.Warnings = append(report.Warnings, settings.Warnings()...)
 	if err == nil {
 		err = broker.CheckConfig(settings)
+		if c, err := config.ResolveBroker(settings.Static()); err == nil && c.Console.OnlyLocal != "" {
+			report.Warnings = append(report.Warnings, "the console refuses other machines: "+c.Console.OnlyLocal)
+		}
 	} else { // a dropped setting could cause misleading follow-up errors
 		// Protections are settings that ask for a restriction, such as a policy class. The broker
 		// refuses to start with one that it would not enforce.
