@@ -22,7 +22,13 @@ import (
 func (cl *Client) NextRecordOffset(
 	ctx context.Context, topic string, partition int32, at int64, isolation int8,
 ) (next int64, isRecord bool, err error) {
-	records, next, err := cl.fetchRecords(ctx, nil /* metadata */, topic, partition, at, isolation)
+	// A full response can take a hundred times its size once it is decompressed, and mostly its first batch is enough.
+	query := fetchQuery{topic: topic, partition: partition, offset: at, isolation: isolation, bytesMax: peekBytes}
+	records, next, err := cl.fetchRecords(ctx, query)
+	if len(records) == 0 && next > at {
+		query.bytesMax = fetchBytesMax
+		records, next, err = cl.fetchRecords(ctx, query)
+	}
 	if errors.Is(err, errNotServed) {
 		return at, false, nil
 	}
@@ -81,6 +87,8 @@ func (cl *Client) FetchBatches(
 // fetchBytesMax is the size of a full Fetch response.
 const fetchBytesMax = 1 << 20
 
+const peekBytes = 8 << 10
+
 // errNotServed means that a Fetch may succeed later.
 var errNotServed = errors.New("it has no leader, or its leader throttles this client")
 
@@ -88,9 +96,17 @@ var errNotServed = errors.New("it has no leader, or its leader throttles this cl
 func (cl *Client) awaitRecords(
 	ctx context.Context, metadata kadm.TopicDetails, topic string, partition int32, at int64, isolation int8,
 ) (records []*kgo.Record, next int64, err error) {
+	query := fetchQuery{
+		topic:     topic,
+		partition: partition,
+		offset:    at,
+		isolation: isolation,
+		bytesMax:  fetchBytesMax,
+		metadata:  metadata,
+	}
 	_ = RetryFor(ctx, cl.RequestTimeout(), func() error { // its error is also in err
-		records, next, err = cl.fetchRecords(ctx, metadata, topic, partition, at, isolation)
-		metadata = nil
+		records, next, err = cl.fetchRecords(ctx, query)
+		query.metadata = nil
 		if errors.Is(err, errNotServed) {
 			return err
 		}
@@ -99,36 +115,28 @@ func (cl *Client) awaitRecords(
 	return records, next, err
 }
 
-// fetchRecords returns the records of one Fetch response that have an offset >= at and are visible
+// fetchRecords returns the records of one Fetch response that are not before the offset and are visible
 // at the isolation level, and the offset after the fetched data. It decodes them all at once, as
 // the client's consumer does, including old message formats.
-func (cl *Client) fetchRecords(
-	ctx context.Context, metadata kadm.TopicDetails, topic string, partition int32, at int64, isolation int8,
-) ([]*kgo.Record, int64, error) {
-	rp, err := cl.fetchPartition(ctx, fetchQuery{
-		topic:     topic,
-		partition: partition,
-		offset:    at,
-		isolation: isolation,
-		bytesMax:  fetchBytesMax,
-		metadata:  metadata,
-	})
+func (cl *Client) fetchRecords(ctx context.Context, q fetchQuery) ([]*kgo.Record, int64, error) {
+	rp, err := cl.fetchPartition(ctx, q)
 	if rp == nil {
-		return nil, at, cmp.Or(err, fmt.Errorf("cannot read partition %d of %s: %w", partition, topic, errNotServed))
+		unserved := fmt.Errorf("cannot read partition %d of %s: %w", q.partition, q.topic, errNotServed)
+		return nil, q.offset, cmp.Or(err, unserved)
 	}
 	opts := kgo.ProcessFetchPartitionOpts{
-		Offset:         at,
+		Offset:         q.offset,
 		IsolationLevel: kgo.ReadUncommitted(),
-		Topic:          topic,
-		Partition:      partition,
+		Topic:          q.topic,
+		Partition:      q.partition,
 	}
-	if isolation == ReadCommitted {
+	if q.isolation == ReadCommitted {
 		opts.IsolationLevel = kgo.ReadCommitted()
 	}
 	fetched, next := kgo.ProcessFetchPartition(opts, rp,
 		cl.Kafka.OptValue(kgo.WithDecompressor).(kgo.Decompressor), nil /* hooks */)
 	if fetched.Err != nil {
-		return nil, at, TranslateFor(fetched.Err, topic)
+		return nil, q.offset, TranslateFor(fetched.Err, q.topic)
 	}
 	return fetched.Records, next, nil
 }

@@ -11,7 +11,7 @@ const (
 	// A mapping can multiply its input, and a destination can be slow, so the size of a poll starts small.
 	firstPollRecords = 100
 	pollRecordsMax   = 10_000
-	resultBytesMax   = 16 << 20
+	resultBytesMax   = 5 << 20
 	// deliveryTimeGoal leaves room below deliveryTimeout for a destination that slows down.
 	deliveryTimeGoal = 3 * time.Second
 )
@@ -30,16 +30,19 @@ func nextPollRecords(limit, records int, resultBytes int64, took time.Duration) 
 }
 
 const (
-	firstFetchBytes              = 128 << 10
+	firstFetchBytes              = 32 << 10
 	fetchBytesMin, fetchBytesMax = 16 << 10, 4 << 20
 	partitionFetchBytesMax       = 1 << 20
-	fetchMemoryGoal              = 12 << 20
+	fetchMemoryGoal              = 6 << 20
 	// recordOverheadBytes is about the memory of a record without its data.
 	recordOverheadBytes = 200
 )
 
 // fetchSizer limits the memory of a fetch, which the client decompresses as a whole.
-type fetchSizer struct{ fetched, inMemory atomic.Int64 }
+type fetchSizer struct {
+	fetched, inMemory atomic.Int64
+	size              int64 // that adjust has set last
+}
 
 // OnFetchBatchRead implements kgo.HookFetchBatchRead.
 func (f *fetchSizer) OnFetchBatchRead(_ kgo.BrokerMetadata, _ string, _ int32, m kgo.FetchBatchMetrics) {
@@ -47,11 +50,13 @@ func (f *fetchSizer) OnFetchBatchRead(_ kgo.BrokerMetadata, _ string, _ int32, m
 	f.inMemory.Add(int64(m.UncompressedBytes + m.NumRecords*recordOverheadBytes))
 }
 
-// adjust sizes the next fetches by those since the last call.
+// adjust sizes the next fetches by those since the last call. They grow slowly, because a small batch
+// compresses worse than those that follow it.
 func (f *fetchSizer) adjust(client *kgo.Client) {
 	fetched, inMemory := f.fetched.Swap(0), f.inMemory.Swap(0)
 	if fetched > 0 && inMemory > 0 {
-		size := int32(min(max(fetched*fetchMemoryGoal/inMemory, fetchBytesMin), fetchBytesMax))
-		client.UpdateFetchMaxBytes(size, partitionFetchBytesMax)
+		highest := min(2*max(f.size, firstFetchBytes), fetchBytesMax)
+		f.size = min(max(fetched*fetchMemoryGoal/inMemory, fetchBytesMin), highest)
+		client.UpdateFetchMaxBytes(int32(f.size), partitionFetchBytesMax)
 	}
 }

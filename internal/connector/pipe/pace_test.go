@@ -19,7 +19,7 @@ func TestBatchesFollowTheDestination(t *testing.T) {
 			}
 			limit = nextPollRecords(limit, limit, size, took)
 		}
-		isLarge := limit == pollRecordsMax || took > deliveryTimeGoal/2
+		isLarge := limit == resultBytesMax/recordBytes || took > deliveryTimeGoal/2
 		if !isLarge || took > deliveryTimeGoal+time.Second || timeouts > 3 {
 			t.Errorf("at %d bytes a second, %d records take %v after %d timeouts", bytesPerSecond, limit, took, timeouts)
 		}
