@@ -1,6 +1,7 @@
 package hook
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -133,21 +134,31 @@ func (f *Flags) Build(c *command.CLI, name string) (connector.Job, error) {
 	return connector.Job{Runner: runner, Run: h.Run, Handler: h}, nil
 }
 
-func (f *Flags) readKeys(env command.Environ) (keys [][]byte, err error) {
-	for i, name := range slices.Concat(f.secretFiles, f.secretVariables) {
-		secret := command.Secret{Variable: name}
-		if i < len(f.secretFiles) {
-			secret = command.Secret{File: name}
-		}
+// readKeys returns nil in the place of a key that it cannot read, and the first such error.
+func (f *Flags) readKeys(env command.Environ) (keys [][]byte, first error) {
+	var secrets []command.Secret
+	for _, path := range f.secretFiles {
+		secrets = append(secrets, command.Secret{File: path})
+	}
+	for _, name := range f.secretVariables {
+		secrets = append(secrets, command.Secret{Variable: name})
+	}
+	keys = make([][]byte, len(secrets))
+	for i, secret := range secrets {
 		text, err := secret.Read(env)
 		var key []byte
 		if err == nil {
 			key, err = f.sender.Key(text)
 		}
-		if err != nil {
-			return nil, command.BlameFlag("secret-file", fmt.Errorf("the secret: %w", err))
+		if err == nil {
+			keys[i] = key
+			continue
 		}
-		keys = append(keys, key)
+		which := "the secret"
+		if secret.File != "" && len(secrets) > 1 { // its path may be the secret itself, by mistake
+			which = fmt.Sprint("the secret in file number ", i+1)
+		}
+		first = cmp.Or(first, command.BlameFlag("secret-file", fmt.Errorf("%s: %w", which, err)))
 	}
-	return keys, nil
+	return keys, first
 }

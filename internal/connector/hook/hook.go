@@ -24,11 +24,15 @@ import (
 // refreshInterval is how soon a hook notices a changed secret or a changed config of its topic.
 const refreshInterval = 10 * time.Second
 
+// parsersMax limits the memory of expressions, which is a multiple of a body.
+const parsersMax = 2
+
 // Options say what a hook accepts, and what it stores.
 type Options struct {
 	Topic  string
 	Sender webhook.Sender
-	// Keys reads the secrets. It returns none for the scheme webhook.Unsigned.
+	// Keys reads the secrets. It returns none for the scheme webhook.Unsigned. With an error, those that it
+	// cannot read are nil.
 	Keys  func() ([][]byte, error)
 	Shape webhook.Shape
 }
@@ -41,18 +45,21 @@ type Hook struct {
 	keys     atomic.Pointer[[][]byte]
 	producer atomic.Pointer[producer] // nil while the brokers are unavailable
 	parsers  chan struct{}            // has an element for each body that an expression is reading
+	hasEnded atomic.Bool
+
+	waitingBytes atomic.Int64 // of the requests that are verified and not yet stored
 
 	counts [len(outcomes)]atomic.Int64
 	logged [len(outcomes)]rate.Sometimes // anybody can cause a refusal, so few are logged
 }
 
-// New reads the secrets, and returns a hook that refuses requests until it runs.
+// New reads the secrets, and returns a hook whose requests wait until it runs.
 func New(runner *connector.Runner, options Options) (*Hook, error) {
 	keys, err := options.Keys()
 	if err != nil {
 		return nil, err
 	}
-	h := &Hook{runner: runner, options: options, parsers: make(chan struct{}, runtime.GOMAXPROCS(0))}
+	h := &Hook{runner: runner, options: options, parsers: make(chan struct{}, min(runtime.GOMAXPROCS(0), parsersMax))}
 	h.keys.Store(&keys)
 	for i := range h.logged {
 		h.logged[i].Interval = time.Minute
@@ -63,7 +70,10 @@ func New(runner *connector.Runner, options Options) (*Hook, error) {
 }
 
 // Run lets ServeHTTP store records until ctx ends, or returns an error that needs an operator.
-func (h *Hook) Run(ctx context.Context) error { return h.runner.RunShared(ctx, h.work, h.inspect) }
+func (h *Hook) Run(ctx context.Context) error {
+	defer h.hasEnded.Store(true)
+	return h.runner.RunShared(ctx, h.work, h.inspect)
+}
 
 func (h *Hook) work(ctx context.Context) error {
 	p, err := openProducer(ctx, h.runner, h.options.Topic)
@@ -93,13 +103,23 @@ func (h *Hook) work(ctx context.Context) error {
 	}
 }
 
-// reloadKeys keeps the keys if a file is unreadable, because some senders never repeat a refused request.
+// reloadKeys keeps a key if its file is unreadable, because some senders never repeat a refused request.
 func (h *Hook) reloadKeys() {
 	keys, err := h.options.Keys()
-	switch {
-	case err != nil:
-		h.runner.Log.Warn("the earlier secrets stay valid", "error", err)
-	case !slices.EqualFunc(keys, *h.keys.Swap(&keys), slices.Equal):
+	earlier := *h.keys.Load()
+	for i, key := range keys {
+		if key == nil {
+			keys[i] = earlier[i]
+		}
+	}
+	h.keys.Store(&keys)
+	var warnings []string
+	if err != nil {
+		warnings = []string{err.Error() + "; the earlier one stays valid until it is removed from the list of secrets"}
+		h.runner.Log.Warn(warnings[0])
+	}
+	h.runner.Report(func(s *admin.ConnectorStatus) { s.Warnings = warnings })
+	if !slices.EqualFunc(keys, earlier, slices.Equal) {
 		h.runner.Log.Info("the secrets have changed")
 	}
 }
@@ -119,6 +139,8 @@ func (h *Hook) inspect(context.Context) {
 }
 
 func (h *Hook) writeMetrics(w *metric.Writer) {
+	w.IntGauge("moldau_hook_waiting_bytes", "Memory of the verified requests that wait to be stored.",
+		int(h.waitingBytes.Load()), h.runner.Labels()...)
 	for i, o := range outcomes {
 		w.Counter("moldau_hook_requests_total", "Requests to this copy of a hook, by their outcome.",
 			h.counts[i].Load(), h.runner.Labels("outcome", o.label)...)

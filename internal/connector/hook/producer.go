@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -35,6 +36,7 @@ type producer struct {
 	topic         string
 	rules         admin.RecordRules
 	batchBytesMax int
+	stored        atomic.Int64
 	failures      chan error // gets the first error that a new client may not have
 }
 
@@ -89,20 +91,22 @@ func (p *producer) check(r *kgo.Record) error {
 }
 
 // store returns nil once the brokers have acknowledged the record.
-func (p *producer) store(r *kgo.Record) (err error) {
+func (p *producer) store(r *kgo.Record, timeout <-chan time.Time) (err error) {
+	storedBefore := p.stored.Load()
 	done := make(chan error, 1)
 	p.client.TryProduce(context.Background(), r, func(_ *kgo.Record, err error) { done <- err })
-	timeout := time.NewTimer(storeTimeout)
-	defer timeout.Stop()
 	select {
 	case err = <-done:
-	case <-timeout.C:
+	case <-timeout:
 		err = errTimeout
 	}
 	if err == nil {
+		p.stored.Add(1)
 		return nil
 	}
-	isPassing := errors.Is(err, kgo.ErrMaxBuffered) || errors.Is(err, kerr.MessageTooLarge) ||
+	// If only one partition is unavailable, a new client would fail the requests for the others.
+	isPartial := errors.Is(err, errTimeout) && p.stored.Load() > storedBefore
+	isPassing := isPartial || errors.Is(err, kgo.ErrMaxBuffered) || errors.Is(err, kerr.MessageTooLarge) ||
 		errors.Is(err, kerr.InvalidRecord) || errors.Is(err, kerr.InvalidTimestamp)
 	err = admin.TranslateFor(err, p.topic)
 	if !isPassing {

@@ -40,7 +40,14 @@ var outcomes = [...]struct {
 
 var (
 	errUnavailable = errors.New("the hook is not connected to the brokers")
+	errBusy        = errors.New("too many requests are waiting to be stored")
 	errTooLarge    = errors.New("the body is too large")
+)
+
+const (
+	// requestOverheadBytes is about the memory of a request without its body.
+	requestOverheadBytes = 2 * headerBytesMax
+	producerPollInterval = 20 * time.Millisecond
 )
 
 // ServeHTTP implements http.Handler. The body of a success is empty, because Slack would show it to a user.
@@ -59,7 +66,7 @@ func (h *Hook) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case o == failed: // the cause would tell strangers about the cluster
 		w.Header().Set("Retry-After", "5")
 		text = "the request may not have been stored; repeat it"
-	case o == unreadable && !errors.Is(err, errTooLarge): // likewise, it has addresses
+	case o == unreadable && !errors.Is(err, errTooLarge): // the cause may name internal addresses
 		text = "the body is incomplete"
 	case errors.Is(err, errTooLarge), errors.Is(err, webhook.ErrTooLarge):
 		status = http.StatusRequestEntityTooLarge
@@ -75,16 +82,17 @@ func (h *Hook) receive(w http.ResponseWriter, r *http.Request) (_ outcome, err e
 	if isSigned {
 		claim, err = sender.ReadClaim(r.Header, time.Now())
 	}
-	p := h.producer.Load()
 	switch {
 	case errors.Is(err, webhook.ErrUnsigned):
 		return unsigned, err
 	case err != nil:
 		return refused, err
-	case p == nil:
-		return failed, errUnavailable
 	}
-	body, err := readBody(w, r, min(p.batchBytesMax, bodyBytesMax))
+	limit := bodyBytesMax
+	if p := h.producer.Load(); p != nil {
+		limit = min(p.batchBytesMax, limit)
+	}
+	body, err := readBody(w, r, limit)
 	if err != nil {
 		return unreadable, err
 	}
@@ -98,17 +106,54 @@ func (h *Hook) receive(w http.ResponseWriter, r *http.Request) (_ outcome, err e
 		_, _ = w.Write(answer) // an error means that the sender has gone
 		return handshake, nil
 	}
-	record, err := h.shape(r.Header, body)
-	if err == nil {
-		err = p.check(record)
+	return h.store(r.Header, body)
+}
+
+// store bounds its own memory and time, because a request goes on after its connection has been closed. It does not
+// use the request's context, which ends at the start of a shutdown.
+func (h *Hook) store(header http.Header, body []byte) (outcome, error) {
+	size := int64(cap(body) + requestOverheadBytes)
+	waiting := h.waitingBytes.Add(size)
+	defer h.waitingBytes.Add(-size)
+	if waiting > bufferedBytesMax {
+		return failed, errBusy
 	}
+	timeout := time.NewTimer(storeTimeout)
+	defer timeout.Stop()
+	select {
+	case h.parsers <- struct{}{}:
+	case <-timeout.C:
+		return failed, errBusy
+	}
+	record, err := h.shape(header, body)
 	if err != nil {
 		return invalid, err
 	}
-	if err := p.store(record); err != nil {
+	p := h.awaitProducer(timeout.C)
+	if p == nil {
+		return failed, errUnavailable
+	}
+	if err := p.check(record); err != nil {
+		return invalid, err
+	}
+	if err := p.store(record, timeout.C); err != nil {
 		return failed, err
 	}
 	return stored, nil
+}
+
+// awaitProducer bridges a start or a reconnection, because some senders repeat nothing. It may return nil.
+func (h *Hook) awaitProducer(timeout <-chan time.Time) *producer {
+	for {
+		if p := h.producer.Load(); p != nil || h.hasEnded.Load() {
+			return p
+		}
+		select {
+		case <-time.After(producerPollInterval):
+		case <-timeout:
+			return nil
+		}
+	}
 }
 
 // readBody allocates little more than has arrived, whatever the request announces. The result is never nil,
@@ -126,10 +171,8 @@ func readBody(w http.ResponseWriter, r *http.Request, limit int) ([]byte, error)
 	return body.Bytes(), err
 }
 
-// shape does not use the request's context, which ends at the start of a shutdown. The work of an expression
-// has its own limit.
+// shape frees the place in h.parsers that the caller has taken. The work of an expression has its own limit.
 func (h *Hook) shape(header http.Header, body []byte) (*kgo.Record, error) {
-	h.parsers <- struct{}{}
 	defer func() { <-h.parsers }()
 	return h.options.Shape.Record(context.Background(), header, body)
 }
