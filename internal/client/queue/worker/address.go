@@ -26,16 +26,23 @@ type Address struct {
 // completeHost matches a beginning after which nothing can change the host.
 var completeHost = regexp.MustCompile(`^[^/?#]+//[^/?#]+[/?]`)
 
+// foreignPlaceholder matches what other tools replace. All records would go to that one URL.
+var foreignPlaceholder = regexp.MustCompile(`\{|\(\.`)
+
 // ParseAddress reads a URL such as https://host/orders/\(.key.id).
 func ParseAddress(text string) (*Address, error) {
 	template, err := recordjson.ParseTemplate(text)
 	if err != nil {
 		return nil, err
 	}
-	u, err := url.Parse(strings.Join(template.Literals, "x"))
+	sample := strings.Join(template.Literals, "x")
+	beforeQuery, _, _ := strings.Cut(sample, "?")
+	u, err := url.Parse(sample)
 	switch {
 	case err != nil || u.Hostname() == "" || (u.Scheme != "http" && u.Scheme != "https"):
 		return nil, errors.New("expected a URL such as https://host/path")
+	case foreignPlaceholder.MatchString(beforeQuery):
+		return nil, errors.New(`write a part from the record as \(.key.id), and a brace itself as %7B`)
 	case template.IsEmpty():
 		return &Address{template: template, host: u.Host, hasLogin: u.User != nil, fixed: u}, nil
 	case !completeHost.MatchString(template.Literals[0]) || u.Fragment != "":

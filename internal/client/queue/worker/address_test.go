@@ -3,13 +3,14 @@ package worker
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 func TestARecordStaysInItsPartOfTheURL(t *testing.T) {
 	t.Parallel()
-	for _, text := range []string{`https://\(.key)/`, `https://a\(.key)`, `https://a:\(.key)/`, `https://a/#\(.key)`, `https://a/secret\(.key`, "secret"} {
+	for _, text := range []string{`https://\(.key)/`, `https://a\(.key)`, `https://a:\(.key)/`, `https://a/#\(.key)`, `https://a/secret\(.key`, "secret", "https://a/{id}", "https://a/(.key)"} {
 		if _, err := ParseAddress(text); err == nil || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%s: %v", text, err)
 		}
@@ -30,4 +31,37 @@ func TestARecordStaysInItsPartOfTheURL(t *testing.T) {
 			t.Errorf("%.20q gives %v, %v", key, request, err)
 		}
 	}
+}
+
+func TestAWrongURLLosesNoDeletions(t *testing.T) {
+	t.Parallel()
+	deleting, putting, h := Endpoint{Method: "DELETE"}, Endpoint{Method: "PUT"}, new(health)
+	if deleting.meaningOf("DELETE", 404, h) != isRefused || putting.meaningOf("DELETE", 404, h) != isAbsent {
+		t.Error("before a success, only a tombstone may be absent")
+	}
+	h.noteSuccess(recordID{}, time.Now())
+	if deleting.meaningOf("DELETE", 404, h) != isAbsent {
+		t.Error("after a success, 404 must count as done")
+	}
+	for offset := range int64(outageRecords) {
+		h.noteFailure(recordID{offset: offset}, outcome{meaning: isRefused, status: 404}, time.Now())
+	}
+	if putting.meaningOf("DELETE", 404, h) != isRefused {
+		t.Error("a deletion must wait while all records get 404")
+	}
+}
+
+func FuzzAddress(f *testing.F) {
+	f.Add(`https://a/orders/\(.key)/x?q=\(.value // ")")`, "../@b", "#")
+	f.Fuzz(func(t *testing.T, text, key, value string) {
+		address, err := ParseAddress(text)
+		if err != nil {
+			return
+		}
+		e := Endpoint{Address: address, Method: "PUT"}
+		request, err := e.NewRequest(t.Context(), &kgo.Record{Key: []byte(key), Value: []byte(value)}, 1)
+		if err == nil && request.URL.Host != address.Host() {
+			t.Errorf("the request goes to %s", request.URL)
+		}
+	})
 }

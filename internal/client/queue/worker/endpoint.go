@@ -52,6 +52,9 @@ func (e *Endpoint) NewRequest(ctx context.Context, r *kgo.Record, attempt int) (
 		decoded = new(recordjson.Decoder).Skim(ctx, r)
 	}
 	u, err := e.Address.resolve(ctx, decoded)
+	if err != nil && r.Value == nil {
+		return nil, fmt.Errorf("%w, which is a deletion and has only a key; use .key, or skip deletions", err)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -132,11 +135,11 @@ func contentType(value []byte) string {
 }
 
 // meaningOf takes a repeated deletion for done, as it does that of a row that the endpoint has never had.
-func (e *Endpoint) meaningOf(method string, status int) meaning {
+func (e *Endpoint) meaningOf(method string, status int, h *health) meaning {
 	isDone := slices.Contains(e.DoneStatuses, status)
 	isMissing := status == http.StatusNotFound || status == http.StatusGone
 	switch {
-	case isMissing && (isDone || method == http.MethodDelete):
+	case isMissing && (isDone || (method == http.MethodDelete && h.trustsAbsence(e.Method))):
 		return isAbsent
 	case isDone:
 		return isAccepted

@@ -2,6 +2,7 @@ package worker
 
 import (
 	"math"
+	"net/http"
 	"sync"
 	"time"
 )
@@ -122,6 +123,17 @@ func (h *health) noteSuccess(id recordID, sent time.Time) (endsOutage bool) {
 	endsOutage = h.mu.streak != nil && !h.mu.streak.outageSince.IsZero()
 	h.mu.streak = nil
 	return endsOutage
+}
+
+// trustsAbsence reports whether a 404 for a deletion concerns its record, and not the URL. If the method of the
+// other records is DELETE too, none of them would reveal a wrong URL, so one must have succeeded.
+func (h *health) trustsAbsence(otherMethod string) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if otherMethod == http.MethodDelete {
+		return !h.mu.lastSuccess.IsZero()
+	}
+	return h.mu.streak == nil || h.mu.streak.refused < outageRecords
 }
 
 // noteAbsence is no evidence against other records. It ends only an outage that a wrong URL cannot explain.

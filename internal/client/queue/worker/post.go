@@ -108,7 +108,7 @@ func (r *runner) send(ctx context.Context, d *delivery) outcome {
 	default:
 		return outcome{meaning: mayPass, text: "the request has failed: " + withoutURL(err).Error()}
 	}
-	o := outcomeOf(response, r.Post.meaningOf(request.Method, response.StatusCode))
+	o := outcomeOf(response, r.Post.meaningOf(request.Method, response.StatusCode, &r.health))
 	if o.status == http.StatusUnauthorized && token != nil {
 		r.tokens.drop(token)
 		o.hadOldToken = !isNewToken
