@@ -6,12 +6,16 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -38,6 +42,7 @@ type shop struct {
 
 	mu           sync.Mutex
 	versions     map[int][]int // that the API has accepted, by order
+	present      map[int]bool  // the orders that it has
 	acknowledged []string      // webhooks
 }
 
@@ -54,7 +59,7 @@ func newShop(t *testing.T, brokers int) *shop {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &shop{t: t, versions: map[int][]int{}, file: filepath.Join(t.TempDir(), "shop.yaml")}
+	s := &shop{t: t, versions: map[int][]int{}, present: map[int]bool{}, file: filepath.Join(t.TempDir(), "shop.yaml")}
 	s.nodes = subject.StartSecuredCluster(t, brokers, certificates, append(quickBroker(), "share.coordinator.state.topic.num.partitions=1")...)
 	var addresses []string
 	for _, node := range s.nodes {
@@ -126,12 +131,17 @@ func (s *shop) serveAPI(w http.ResponseWriter, r *http.Request) {
 		panic(http.ErrAbortHandler)
 	}
 	var order struct{ ID, Version int }
-	if r.Method == http.MethodDelete || json.NewDecoder(r.Body).Decode(&order) != nil {
-		w.WriteHeader(http.StatusNotFound)
-		return
-	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if r.Method == http.MethodDelete {
+		order.ID, _ = strconv.Atoi(path.Base(r.URL.Path))
+		delete(s.present, order.ID)
+		return
+	}
+	if json.NewDecoder(r.Body).Decode(&order) != nil {
+		panic(http.ErrAbortHandler)
+	}
+	s.present[order.ID] = true
 	s.versions[order.ID] = append(s.versions[order.ID], order.Version)
 }
 
@@ -154,7 +164,8 @@ func (s *shop) sendWebhook(id, secret string) {
 	}
 }
 
-// startLoad changes orders and sends webhooks, of which every other one is forged.
+// startLoad changes orders and sends webhooks, of which every other one is forged. The orders 8 and 9 move
+// with each change, and are in Germany in their even versions.
 func (s *shop) startLoad() (stop func()) {
 	ctx, cancel := context.WithCancel(s.t.Context())
 	var running sync.WaitGroup
@@ -168,7 +179,8 @@ func (s *shop) startLoad() (stop func()) {
 	}
 	repeat(func(n int) {
 		const change = `INSERT INTO orders (id, customer_id, country, total) VALUES (%d, 1, '%s', 9.90)
-			ON CONFLICT (id) DO UPDATE SET version = orders.version + 1`
+			ON CONFLICT (id) DO UPDATE SET version = orders.version + 1,
+			country = CASE WHEN orders.id < 8 OR orders.version %% 2 = 1 THEN 'DE' ELSE 'BR' END`
 		_, _ = querySQL(s.t.Context(), s.from.server.URL(s.from.name), fmt.Sprintf(change, n%10, []string{"DE", "BR"}[n%10/8]))
 	})
 	repeat(func(int) {
@@ -195,38 +207,47 @@ func (s *shop) awaitProgress() {
 }
 
 // checkAPI fails unless each order has arrived with all its versions in order. A version may be repeated at once.
-func (s *shop) checkAPI(mayRepeat bool) (err error) {
+func (s *shop) checkAPI(mayRepeat bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for id, versions := range s.versions {
-		last := 0
-		for _, version := range versions {
-			if version != last+1 && (version != last || !mayRepeat) {
-				s.t.Fatalf("the API has got these versions of order %d: %v", id, versions)
+	for id := range 10 {
+		last, step := 0, 1+id/8
+		for _, version := range s.versions[id] {
+			if version != last+step && (version != last || !mayRepeat) {
+				s.t.Fatalf("the API has got these versions of order %d: %v", id, s.versions[id])
 			}
 			last = version
 		}
-		if want := s.from.query(fmt.Sprint("SELECT version FROM orders WHERE id = ", id)); fmt.Sprint(last) != want {
-			err = fmt.Errorf("order %d has the version %d instead of %s", id, last, want)
+		want := s.from.query(fmt.Sprintf("SELECT version - version %% %d FROM orders WHERE id = %d", step, id))
+		if fmt.Sprint(last) != want {
+			return fmt.Errorf("order %d has the version %d instead of %s", id, last, want)
 		}
 	}
-	return err
+	want := s.from.query("SELECT '[' || string_agg(id::text, ' ' ORDER BY id) || ']' FROM orders WHERE country = 'DE'")
+	if got := fmt.Sprint(slices.Sorted(maps.Keys(s.present))); got != want {
+		return fmt.Errorf("it has the orders %s instead of %s", got, want)
+	}
+	return nil
 }
 
 func (s *shop) check(mayRepeat bool) {
 	s.to.await("SELECT id, version FROM orders ORDER BY 1", s.from.query("SELECT id, version FROM orders ORDER BY 1"))
 	s.to.await("SELECT id, count(*), count(DISTINCT version) FROM appended GROUP BY 1 ORDER BY 1",
-		s.from.query("SELECT id, version, version FROM orders WHERE country = 'DE' ORDER BY 1"))
+		s.from.query("SELECT id, version / (1 + id / 8), version / (1 + id / 8) FROM orders WHERE id < 8 OR version > 1 ORDER BY 1"))
 	patiently.UntilNoError(s.t, "the API has all changes", func() error { return s.checkAPI(mayRepeat) })
 	s.to.await("SELECT count(*) FROM payments WHERE id IN ('"+strings.Join(s.acknowledged, "','")+"')", fmt.Sprint(len(s.acknowledged)))
 	s.to.await("SELECT count(*) FROM payments WHERE id LIKE 'forged%'", "0")
+	if len(s.acknowledged) == 0 {
+		s.t.Error("no webhook was acknowledged")
+	}
+	s.acknowledged = nil
 }
 
 func TestShopWithKills(t *testing.T) {
 	t.Parallel()
-	brokers, rounds := 1, 1
+	brokers, rounds := 1, 0 // the takeovers after kills take minutes
 	if long.IsOn() {
-		brokers, rounds = 3, 4
+		brokers, rounds = 3, 1
 	}
 	s := newShop(t, brokers)
 	s.from.exec("INSERT INTO customers VALUES (1, 'DE', 'ann@example.com')")
@@ -247,10 +268,11 @@ func TestShopWithKills(t *testing.T) {
 	stopLoad()
 	s.check(false /* mayRepeat */)
 
-	stopLoad = s.startLoad()
 	for range rounds {
+		stopLoad = s.startLoad()
 		for i := range s.copies {
 			s.copies[i].Kill()
+			s.awaitProgress() // of the other copy
 			s.startCopy(i)
 		}
 		node := s.nodes[rand.N(brokers)]
@@ -264,9 +286,9 @@ func TestShopWithKills(t *testing.T) {
 		s.to.await("SELECT max(version) > "+last+" FROM appended", "t")
 		s.isAPIDown.Store(false)
 		s.awaitProgress()
+		stopLoad()
+		s.check(true /* mayRepeat */)
 	}
-	stopLoad()
-	s.check(true /* mayRepeat */)
 	patiently.Until(t, "all workers report that they work", func() bool {
 		return s.start("shop", "run", "status", s.file).Wait().ExitCode() == 0
 	})
