@@ -68,7 +68,9 @@ func TestApplyCreatesWhatWorkersNeed(t *testing.T) {
 	}
 	s.mustRun("", "topic", "create", "shop.crm.later", "people-a", "stray")
 	s.apply(workersFile, "--prune topics,configs,queues --scope * --dry-run", exitOK, "- topic stray\n0 to create, 0 to update, 1 to delete")
+	s.apply("topics: []\nsinks: [{name: s, dsn: {env: A}, topics: str*}]\n", "--prune topics --scope stray --dry-run", exitOK, "no changes")
 
+	s.apply("pipes: [{name: p, topics: orders.eu, to: b, filter: .value.a}]\n", "", exitFailed, "stdin:1: pipe p needs mode: table")
 	s.apply("pipes: [{name: p, topics: absent, to: b}]\n", "", exitFailed, "stdin:1: pipe p reads the topic absent, which does not exist")
 	s.apply("pipes: [{name: p, topics: [payments, orders.eu], to: b}]\n", "", exitFailed, "the inputs of pipe p differ in cleanup.policy")
 	s.apply("pipes: [{name: p, topics: b, to: c}, {name: q, topics: orders.eu, to: b}]\n", "--dry-run", exitOK, "+ topic c"+ofSource, "retention.ms: 9d")
@@ -94,7 +96,7 @@ func TestMistakesOfWorkersNameTheirLines(t *testing.T) {
 	} {
 		s.apply(strings.Replace(workersFile, change[0], change[1], 1), "", exitFailed, want)
 	}
-	if r := s.run(workersFile, "run", "-"); r.code == exitOK || !strings.Contains(r.stderr, "stdin:9: stripe: the secret:") {
+	if r := s.run(workersFile, "run", "-"); r.code == exitOK || !strings.Contains(r.stderr, "stdin:9: stripe: the secret in file number 1:") {
 		t.Errorf("without secrets: %+v", r)
 	}
 }
@@ -175,6 +177,12 @@ sinks: [{name: dwh, topics: out, dsn: {env: DSN}}]
 	}
 
 	s.expectOutput("apply -f "+file, exitOK, "^no changes")
+	other := func(pipe string) string {
+		return "apply --dry-run -f " + writeFile(t, filepath.Join(dir, "other.yaml"), "pipes: ["+pipe+"]")
+	}
+	s.expect(other("{name: mask2, topics: in, to: out}"), exitFailed, "would repeat what the pipe mask has written")
+	s.expect(other("{name: mask2, topics: in, to: out, from: start}"), exitOK, "no changes")
+	s.expect(other("{name: mask, topics: in, to: out2}"), exitOK, "pipe mask has another destination")
 	writeFile(t, filepath.Join(dir, "mask.jq"), `del(.value.email) | .value.kind = "b"`)
 	s.expect("apply -f "+file, exitOK, "shop.yaml:4: pipe mask has a changed expression, which applies once it restarts: a string in --map")
 	status := s.mustRun("", "run", "status", "-o", "json")

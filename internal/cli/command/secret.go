@@ -24,7 +24,8 @@ func (s *Secret) AddFlags(set *pflag.FlagSet, name, content string) {
 // IsSet reports whether there is a file or a variable.
 func (s Secret) IsSet() bool { return s != Secret{} }
 
-var usualVariableName = regexp.MustCompile(`^[A-Z][A-Z0-9]*(_[A-Z0-9]+)*$`)
+// usualVariableName has short words, unlike a key in hexadecimal or base32.
+var usualVariableName = regexp.MustCompile(`^[A-Z]{1,12}(_[A-Z0-9]{1,12})*$`)
 
 // Read returns the secret without the line break that an editor or a shell may have added. Its errors do not
 // repeat a name that may be the secret itself, by mistake.

@@ -50,7 +50,8 @@ func TryRecords(
 			return err
 		}
 	}
-	switch err := cmp.Or(lines.Err(), ctx.Err()); {
+	err := cmp.Or(lines.Err(), ctx.Err())
+	switch {
 	case err != nil:
 		return err
 	case read == 0:

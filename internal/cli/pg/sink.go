@@ -107,6 +107,7 @@ func (f *SinkFlags) Needs(name string) (apply.Needs, error) {
 	n := apply.NewNeeds(admin.Postgres, admin.ConnectorSink, name)
 	n.Allow(access.Group, admin.Postgres.ID(admin.ConnectorSink, name), access.Read)
 	n.AwaitsInputs = true
+	n.Patterns = f.options.Patterns
 	for _, route := range f.options.Routes {
 		n.Inputs = append(n.Inputs, route.Topic)
 	}

@@ -26,6 +26,8 @@ func (f *Flags) Needs(name string) (apply.Needs, error) {
 	n := apply.NewNeeds(admin.Pipes, admin.ConnectorPipe, name)
 	n.Expressions, n.Revision = f.expressions.Text, f.expressions.Revision
 	n.Inputs = o.Topics
+	n.HasStart = o.FromText != ""
+	n.NeedsMode = o.Mode == "" && o.Mapping.MaySelect()
 	n.Allow(access.Group, id, access.Read)
 	n.Allow(access.TransactionalID, id+".*", access.Write)
 	for _, topic := range o.Topics {
@@ -33,7 +35,9 @@ func (f *Flags) Needs(name string) (apply.Needs, error) {
 	}
 	for _, topic := range f.localDestinations() {
 		n.Allow(access.Topic, topic, access.Read, access.Write, access.DescribeConfigs)
-		if topic != "*" {
+		if topic == "*" {
+			n.Patterns = append(n.Patterns, topic)
+		} else {
 			n.Outputs = append(n.Outputs, apply.Output{Name: topic, Like: o.Topics})
 		}
 	}

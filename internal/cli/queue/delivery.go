@@ -28,10 +28,13 @@ func (f *WorkFlags) Needs(name string) (apply.Needs, error) {
 	topics := f.options.Topics
 	isCredential := func(line string) bool {
 		header, _, _ := strings.Cut(line, ":")
-		return webhook.MayBeCredential(header) && !strings.HasPrefix(line, "@")
+		return webhook.MayBeCredential(header)
 	}
-	switch err = cmp.Or(err, f.check(), cliconnector.CheckName(admin.Deliveries, name)); {
+	err = cmp.Or(err, f.check(), cliconnector.CheckName(admin.Deliveries, name))
+	switch {
 	case err != nil:
+	case slices.ContainsFunc(f.endpoint.headers, func(line string) bool { return strings.HasPrefix(line, "@") }):
+		err = command.Usagef("--header takes a file as {file: PATH}")
 	case len(topics) > 1 || (len(topics) == 1 && ident.CheckTopicName(topics[0]) != nil):
 		err = command.Usagef("--topic needs the name of one topic")
 	case e.Address != nil && e.Address.HasLogin():

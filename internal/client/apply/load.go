@@ -221,6 +221,8 @@ func explainSyntaxError(message string) string {
 	case "did not find expected '-' indicator", "did not find expected key":
 		// The parser names the start of the block, and not the line with the mistake.
 		return "the indentation is probably wrong somewhere in the block from this line on (" + message + ")"
+	case "found unknown escape character":
+		return message + "; put single quotes around a value with a backslash"
 	case "mapping values are not allowed in this context":
 		return message + "; check the indentation of this line, and quote a value that contains a colon"
 	case "found character that cannot start any token":

@@ -174,7 +174,7 @@ func NewPlan(ctx context.Context, cluster Cluster, manifest *Manifest, options O
 			return nil, err
 		}
 	}
-	p.noteChangedExpressions(ctx)
+	p.compareWorkers(ctx)
 	// These add notes about names that look misspelled, and about retentions that seem to lack a
 	// unit.
 	p.noteTypos()

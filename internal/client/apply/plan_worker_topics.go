@@ -19,7 +19,7 @@ var (
 type topicDeriver struct {
 	*planner
 	writers  []writer
-	existing map[resource]describedConfigs // of the inputs
+	existing map[resource]describedConfigs // of the inputs and outputs
 	resolved map[string]*shape             // nil for a topic that will not exist
 }
 
@@ -42,13 +42,13 @@ func (p *planner) deriveTopics(ctx context.Context) (err error) {
 		for _, o := range w.Outputs {
 			d.writers = append(d.writers, writer{o, w})
 			p.workerTopics = append(p.workerTopics, o.Name)
-			for _, name := range o.Like {
+			for _, name := range slices.Concat(o.Like, []string{o.Name}) {
 				if p.topics[name] != nil && !slices.Contains(inputs, topicResource(name)) {
 					inputs = append(inputs, topicResource(name))
 				}
 			}
 		}
-		p.workerTopics = append(p.workerTopics, w.Inputs...)
+		p.workerTopics = append(p.workerTopics, slices.Concat(w.Inputs, w.Patterns)...)
 	}
 	if d.existing, err = p.cluster.readConfigs(ctx, inputs); err != nil {
 		return err
@@ -62,6 +62,7 @@ func (p *planner) deriveTopics(ctx context.Context) (err error) {
 		for _, name := range w.Inputs {
 			d.requireInput(w, name)
 		}
+		d.requireMode(w)
 	}
 	return nil
 }
@@ -74,6 +75,18 @@ func (d *topicDeriver) requireInput(w worker, name string) {
 	default:
 		d.mistakes.addf(w.at, "%s reads the topic %s, which does not exist; correct it, or declare it in topics",
 			w, name)
+	}
+}
+
+func (d *topicDeriver) requireMode(w worker) {
+	isCompacted := func(name string) bool {
+		s := d.resolved[name]
+		return s != nil && strings.Contains(s.value(cleanupPolicyKey), "compact")
+	}
+	hasTable := slices.ContainsFunc(w.Outputs, func(o Output) bool { return o.Like != nil && isCompacted(o.Name) })
+	if w.NeedsMode && hasTable && slices.ContainsFunc(w.Inputs, isCompacted) {
+		d.mistakes.addf(w.at, "%s needs mode: table, which deletes a row that stops passing its filter or is routed "+
+			"elsewhere, or mode: events, which leaves it in the compacted destination", w)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
 // deriveFromWorkers adds to the manifest the topics, queues and ACLs that its workers need. What a file declares
@@ -81,12 +82,12 @@ func (p *planner) deriveACLs(w worker) {
 	}
 }
 
-// noteChangedExpressions compares the workers with their running copies, or else with their last reports. It
+// compareWorkers compares the workers with their running copies, or else with their last reports. It
 // ignores what the caller may not read.
-func (p *planner) noteChangedExpressions(ctx context.Context) {
+func (p *planner) compareWorkers(ctx context.Context) {
 	reports := map[admin.ConnectorSystem][]admin.ConnectorStatus{}
 	for _, w := range p.manifest.workers {
-		if w.Revision == "" {
+		if w.Revision == "" && w.Kind != admin.ConnectorPipe {
 			continue
 		}
 		if reports[w.System] == nil {
@@ -94,17 +95,50 @@ func (p *planner) noteChangedExpressions(ctx context.Context) {
 		}
 		i := slices.IndexFunc(reports[w.System], func(s admin.ConnectorStatus) bool { return s.Name == w.name })
 		if i < 0 {
+			p.refuseRenamedPipe(w, reports[w.System])
 			continue
 		}
+		p.noteDroppedDestination(w, reports[w.System][i])
 		if change := describeExpressionChange(reports[w.System][i], w.Needs); change != "" {
 			p.noteAtf(w.at, "%s has a changed expression, which applies once it restarts: %s", w, change)
 		}
 	}
 }
 
+// refuseRenamedPipe keeps a new name from writing all records into a destination again.
+func (p *planner) refuseRenamedPipe(w worker, reports []admin.ConnectorStatus) {
+	if w.Kind != admin.ConnectorPipe || w.HasStart {
+		return
+	}
+	for _, other := range reports {
+		isOther := func(declared worker) bool { return declared.Kind == w.Kind && declared.name == other.Name }
+		sharesInput := func(t admin.ConnectorTable) bool { return slices.Contains(w.Inputs, t.Topic) }
+		sharesOutput := func(o Output) bool { return o.Like != nil && slices.Contains(other.Outputs, o.Name) }
+		if slices.ContainsFunc(other.Tables, sharesInput) && slices.ContainsFunc(w.Outputs, sharesOutput) &&
+			!slices.ContainsFunc(p.manifest.workers, isOther) {
+			p.mistakes.addf(w.at, "%s is new, and would repeat what the pipe %s has written; keep that name, "+
+				"or confirm this with from: start", w, other.Name)
+		}
+	}
+}
+
+func (p *planner) noteDroppedDestination(w worker, last admin.ConnectorStatus) {
+	var kept Patterns
+	for _, o := range w.Outputs {
+		kept = append(kept, o.Name)
+	}
+	isNew := func(o Output) bool { return o.Like != nil && !slices.Contains(last.Outputs, o.Name) }
+	isDropped := func(topic string) bool { return !kept.match(topic) }
+	if slices.ContainsFunc(w.Outputs, isNew) && slices.ContainsFunc(last.Outputs, isDropped) {
+		p.noteAtf(w.at, "%s has another destination, so it will not start; give it a new name to fill that topic, "+
+			"or stop it and continue at its offsets after: moldau pipe forget %s", w, humanize.ShellWord(w.name))
+	}
+}
+
 func describeExpressionChange(last admin.ConnectorStatus, needs Needs) string {
 	isRevised := slices.ContainsFunc(last.Revisions, func(revision string) bool { return revision != needs.Revision })
 	switch {
+	case needs.Revision == "":
 	case last.Expressions != needs.Expressions && (isRevised || last.Expressions != ""):
 		return fmt.Sprintf("%s -> %s", cmp.Or(last.Expressions, "none"), cmp.Or(needs.Expressions, "none"))
 	case isRevised:

@@ -67,9 +67,12 @@ type Needs struct {
 	Kind   admin.ConnectorKind
 
 	Inputs        []string // the topics that it reads, without patterns
+	Patterns      []string // of further topics that it reads or writes, and that are not created
 	AwaitsInputs  bool     // it can start without them
 	Outputs       []Output
-	ConsumesQueue bool // of its name; Inputs then has at most the topic of that queue
+	HasStart      bool // the file says where a new pipe starts
+	NeedsMode     bool // the pipe would stop between compacted topics
+	ConsumesQueue bool // it consumes the queue that has its name, and Inputs has at most one topic
 
 	ACLs  []access.ACL // without a principal
 	Notes []string
@@ -96,7 +99,8 @@ func (n *Needs) Allow(resource access.Resource, name string, operations ...acces
 		acl.Pattern = access.Prefixed
 	}
 	if prefix == "" {
-		n.Notes = append(n.Notes, "its topics may have any name, so their ACLs must be in the section acls")
+		n.Notes = append(n.Notes, "its topics may have any name, so their ACLs must be in the section acls, "+
+			"and no topic is pruned")
 		return
 	}
 	acl.Name = prefix
@@ -210,6 +214,11 @@ func isReference(n *yaml.Node) bool {
 }
 
 func (d *decoder) decodeValue(f field) Value {
+	if isNull(f.value) {
+		d.mistakes.addf(f.at, "%s has no value; a list needs [a, b], and an expression with braces or a comma "+
+			"needs single quotes", f.name)
+		return Value{}
+	}
 	if !isReference(f.value) {
 		if f.value.Kind == yaml.MappingNode {
 			d.mistakes.addf(f.at, "%s: expected {file: PATH} or {env: NAME}, or quotes around a text", f.name)

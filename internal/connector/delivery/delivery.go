@@ -7,6 +7,7 @@ import (
 	"errors"
 	"log/slog"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -15,6 +16,7 @@ import (
 	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/client/queue/worker"
 	"github.com/moldau/moldau/internal/connector"
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/metric"
 )
 
@@ -61,15 +63,41 @@ func (d *Delivery) work(ctx context.Context) (err error) {
 	}
 	o.Watch = func(m worker.Monitor) (stop func(), err error) {
 		d.session.Store(&session{topics: o.Topics, monitor: m})
-		d.runner.Report(func(s *admin.ConnectorStatus) { s.State = admin.ConnectorRunning })
-		d.runner.Log.Info("the delivery is running", "to", d.runner.Location)
-		return func() {}, nil
+		watching, cancel := context.WithCancel(ctx)
+		var watcher sync.WaitGroup
+		watcher.Go(func() { d.watchEndpoint(watching, m) })
+		return func() {
+			cancel()
+			watcher.Wait()
+		}, nil
 	}
 	_, err = worker.Run(ctx, o)
 	if errors.Is(err, worker.ErrWrongSettings) {
 		return connector.Stopf("check the URL, the method and the credentials", "%v", err)
 	}
 	return err
+}
+
+// watchEndpoint keeps the state up to date until ctx ends.
+func (d *Delivery) watchEndpoint(ctx context.Context, m worker.Monitor) {
+	pause := func() error { return env.Sleep(ctx, env.RealClock{}, admin.ConnectorReportInterval/2) }
+	// Otherwise each restart with the same wrong password would count as running, and reset an alert.
+	if d.runner.IsRestart && pause() != nil {
+		return
+	}
+	d.runner.Log.Info("the delivery is running", "to", d.runner.Location)
+	for {
+		failure := m.EndpointFailure()
+		d.runner.Report(func(s *admin.ConnectorStatus) {
+			s.State = admin.ConnectorRunning
+			if failure != "" {
+				s.State, s.Error = admin.ConnectorRetrying, "the endpoint is failing: "+failure
+			}
+		})
+		if pause() != nil {
+			return
+		}
+	}
 }
 
 func (d *Delivery) findTopics(ctx context.Context) ([]string, error) {
@@ -95,9 +123,6 @@ func (d *Delivery) inspect(ctx context.Context) {
 	}
 	tables[0].Rows = result.Accepted
 	tables[0].DeadLetters = result.Rejected + result.Exhausted
-	if failure := s.monitor.EndpointFailure(); failure != "" {
-		tables[0].Warning = "the endpoint is failing: " + failure
-	}
 	d.runner.Report(func(status *admin.ConnectorStatus) { status.Tables = tables })
 }
 

@@ -96,7 +96,7 @@ func (d *Database) readConfig() (*pgx.ConnConfig, error) {
 		if err != nil {
 			return nil, connector.Stopf(hint, "cannot read the DSN file: %v", withoutPath(err))
 		}
-		dsn, origin = string(text), "file "+d.dsnFile
+		dsn, origin = strings.TrimPrefix(string(text), "\ufeff"), "file "+d.dsnFile
 	}
 	dsn = strings.TrimSpace(dsn)
 	config, err := pgx.ParseConfig(dsn)

@@ -44,7 +44,7 @@ func (s *Supervisor) isReady() bool {
 	hasWorkingHook := s.Hooks == nil
 	for _, w := range s.workers {
 		if state := w.state(); state.Kind == admin.ConnectorHook {
-			if state.State == admin.ConnectorStarting {
+			if state.State == admin.ConnectorStarting && !w.job.Load().Runner.IsRestart {
 				return false
 			}
 			hasWorkingHook = hasWorkingHook || state.IsWorking
