@@ -67,18 +67,20 @@ func (s *session) checkTombstones(ctx context.Context) error {
 	if !s.Upsert || s.topic.TombstoneLifetime == 0 {
 		return nil
 	}
+	// The sink may have had a backlog at its last commit, so every tombstone counts that still existed then.
+	since := s.next.Time.Add(-s.topic.TombstoneLifetime)
 	for partition, at := range s.next.Partitions {
 		isMissed, err := s.runner.HasMissedDeletion(ctx, s.kafka, connector.Unread{
 			Topic:     s.Topic,
 			Partition: partition,
 			Start:     at.Next,
 			End:       s.topic.Partitions[partition].Stable,
-			Since:     s.next.Time,
+			Since:     since,
 			IsOverdue: time.Since(s.next.Time) >= s.topic.TombstoneLifetime,
 		})
 		if isMissed {
 			err = s.noteGap("the table may miss deletions, because %s-%d was compacted beyond offset %d "+
-				"and the last commit is older than delete.retention.ms", s.Topic, partition, at.Next)
+				"and has kept its tombstones only for delete.retention.ms", s.Topic, partition, at.Next)
 		}
 		if err != nil {
 			return err

@@ -159,8 +159,8 @@ type Append struct {
 	// Skipped are offsets in Runs that the source deleted before they were copied. The caller must record
 	// them durably before it appends.
 	Skipped staterecord.OffsetRange
-	// HasGap reports that Runs cover offsets whose records the source has removed.
-	HasGap bool
+	// GapEnd follows the last offset in Runs whose record the source may have removed. It is 0 if there is none.
+	GapEnd moldau.Offset
 	// LogStart is the offset to which the local log start offset may advance.
 	LogStart moldau.Offset
 }
@@ -193,7 +193,7 @@ func (c *Copier) HandleResponse(log Log, r Response, now time.Time) (Append, err
 	}
 	age := now.Sub(c.Checkpoint.At)
 	isTooLate := c.DeleteRetention >= 0 && age > c.DeleteRetention
-	if a.HasGap && isTooLate {
+	if a.GapEnd > 0 && isTooLate {
 		return Append{}, stopf("the source has compacted records after offset %d while the mirror lagged by %v, "+
 			"so tombstones and transaction markers may be gone; raise delete.retention.ms there, and resync",
 			log.End()-1, age.Round(time.Millisecond))
@@ -332,7 +332,7 @@ func (c *Copier) fill(a *Append, start, end moldau.Offset) error {
 	for start < end {
 		next := min(end, start+math.MaxInt32)
 		a.Runs = append(a.Runs, record.BuildEmptyBatch(start, next-1, c.Epoch))
-		a.HasGap = true
+		a.GapEnd = next
 		start = next
 	}
 	return nil
@@ -360,7 +360,9 @@ func (c *Copier) rewrite(a *Append, end moldau.Offset, records []byte, highWater
 			}
 		}
 		c.translate(b)
-		a.HasGap = a.HasGap || b.IsSparse()
+		if b.IsSparse() {
+			a.GapEnd = b.LastOffset() + 1
+		}
 		run = run[:len(run)+len(b)]
 		end = b.LastOffset() + 1
 		records = rest

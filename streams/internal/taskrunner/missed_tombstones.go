@@ -224,7 +224,9 @@ func (g *tombstoneGuard) findLoss(found *gap) string {
 	if found == nil {
 		return ""
 	}
-	switch verdict := found.removed.Check(found.start, time.UnixMilli(int64(g.caughtUpAt))); {
+	// During the first load caughtUpAt moves on, while keptUntil still tells when that began.
+	since := min(g.caughtUpAt, g.keptUntil-moldau.Timestamp(g.topic.TombstoneRetention.Milliseconds()))
+	switch verdict := found.removed.Check(found.start, time.UnixMilli(int64(since))); {
 	case verdict == tombstone.Missed:
 		return fmt.Sprintf("the one at offset %d was a tombstone", found.removed.End-1)
 	case verdict == tombstone.Complete || g.task.worker.now <= g.keptUntil:

@@ -410,7 +410,7 @@ func (f *fetcher) handleRecords(
 	c.checkedEpoch = c.fetchRoute.epoch
 	// The source has removed the records at some of these offsets. That is noted first, so that no
 	// status shows the records without the gap.
-	if a.HasGap {
+	if a.GapEnd > 0 {
 		c.noteGap(now)
 	}
 	// A run is a slice of consecutive batches. There are several if the decider has added batches
@@ -457,8 +457,8 @@ func (f *fetcher) append(
 	if err := f.awaitWritable(ctx, c.part); err != nil {
 		return err
 	}
-	if a.HasGap {
-		if err := c.part.NoteCompactedSource(sourceEnd); err != nil {
+	if a.GapEnd > 0 {
+		if err := c.part.NoteCompactedSource(a.GapEnd, sourceEnd); err != nil {
 			return err
 		}
 	}

@@ -34,11 +34,11 @@ func (p *Partition) inheritTombstonesLocked(log *commitlog.Log, r *replica.Fetch
 	return log.NoteRemovedTombstones(removed.From(log.End()))
 }
 
-// NoteCompactedSource precedes AppendMirrored for batches that the mirror's source has compacted. Its log
-// ends at sourceEnd.
-func (p *Partition) NoteCompactedSource(sourceEnd moldau.Offset) error {
+// NoteCompactedSource precedes AppendMirrored for batches that the mirror's source has compacted, and that end
+// at end. It notes the end of the source's log instead, so that not every fetch has to write.
+func (p *Partition) NoteCompactedSource(end, sourceEnd moldau.Offset) error {
 	return p.WithLog(func(log *commitlog.Log) error {
-		if !p.Settings().Log.CompactEnabled {
+		if !p.Settings().Log.CompactEnabled || end <= log.RemovedTombstones().KnownFrom {
 			return nil
 		}
 		return log.NoteRemovedTombstones(tombstone.Removed{KnownFrom: sourceEnd})
