@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/moldau/moldau/internal/core/failover"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/staterecord"
@@ -90,6 +91,10 @@ func failOverToSnapshot(
 ) ([]staterecord.Record, *apiError) {
 	if s := im.MirrorSnapshot(c.Mirror); s == nil || s.Number != c.SnapshotNumber {
 		return nil, errSnapshotReplaced(c.Mirror)
+	}
+	// A task of an earlier release does not check this.
+	if joining := failover.JoiningTopics(im, c.Mirror); len(joining) > 0 {
+		return nil, apiErrorf(errcode.PolicyViolation, "%v", &failover.JoiningError{Topics: joining})
 	}
 	start := wire.MirrorChange{Mirror: c.Mirror, State: staterecord.Promoting, Failover: true}
 	var snapshots []staterecord.Record

@@ -1,9 +1,11 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/mirrortask"
@@ -73,6 +75,11 @@ func (t *task) expireDeleted(ctx context.Context, source *sourceCluster) {
 	deleted := slices.DeleteFunc(t.topicsIn(staterecord.Mirroring), func(topic *metadata.Topic) bool {
 		return !mirrortask.MayExpire(topic.Mirror) || !source.isDetached(topic)
 	})
+	now, earlier := t.opt.Env.Clock.Now(), t.deletedSince
+	t.deletedSince = make(map[ident.TopicID]time.Time, len(deleted))
+	for _, topic := range deleted {
+		t.deletedSince[topic.ID] = cmp.Or(earlier[topic.ID], now)
+	}
 	if len(deleted) == 0 {
 		return
 	}
@@ -84,7 +91,8 @@ func (t *task) expireDeleted(ctx context.Context, source *sourceCluster) {
 	for _, topic := range deleted {
 		isOriginal := func(d wire.DeletedTopic) bool { return d.TopicID == topic.Mirror.SourceTopicID }
 		isRestored := kept.Restored[topic.Name].TopicID == topic.Mirror.SourceTopicID && err == nil
-		if slices.ContainsFunc(kept.Topics, isOriginal) || isRestored {
+		mayBeHidden := now.Sub(t.deletedSince[topic.ID]) < kept.Retention // if its ACLs were deleted with it
+		if slices.ContainsFunc(kept.Topics, isOriginal) || isRestored || mayBeHidden {
 			continue
 		}
 		if err := t.change(ctx, wire.MirrorChange{Op: wire.ExpireMirrorTopic, TopicID: topic.ID}); err != nil {

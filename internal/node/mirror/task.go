@@ -47,6 +47,8 @@ type task struct {
 	state *state // nil until it is loaded
 	// isMoldauSource is nil until the task has found out.
 	isMoldauSource *bool
+	// deletedSince has when the task found that the source lacks a topic whose copy does not expire yet.
+	deletedSince map[ident.TopicID]time.Time
 	// sourceGroups is the last reading of the source's groups, so that unchanged offsets are not fetched again.
 	sourceGroups map[string]mirrortask.Group
 	// configsReadAt has, by topic, when the configs in findings.sourceTopics were read. An operation that

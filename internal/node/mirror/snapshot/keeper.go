@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -124,16 +125,25 @@ func (k *Keeper) Run(ctx context.Context) {
 			k.opt.Logger.Debug("no snapshot of the mirror's source", "mirror", k.opt.Mirror, "error", err)
 		// A topic's first snapshot is provisional: it only holds back compaction for the next one,
 		// and no failover may use it. The next one therefore does not wait for the interval.
-		case last != nil && !last.Provisional && len(failover.JoiningTopics(k.opt.Image(), k.opt.Mirror)) == 0:
+		case last == nil || last.Provisional || k.hasNewlyLimitedTopic():
+			wait = delayMin
+		default:
 			wait = interval - clock.Now().Sub(began)
 			backoff = delayMin
-		default:
-			wait = delayMin
 		}
 		if env.Sleep(ctx, clock, max(wait, 0)) != nil {
 			return
 		}
 	}
+}
+
+// hasNewlyLimitedTopic reports whether a joining topic has got its first snapshot. One that the source
+// has deleted has none.
+func (k *Keeper) hasNewlyLimitedTopic() bool {
+	im := k.opt.Image()
+	return slices.ContainsFunc(failover.JoiningTopics(im, k.opt.Mirror), func(name string) bool {
+		return im.Topic(name).Mirror.Snapshot != nil
+	})
 }
 
 func (k *Keeper) commitNext(ctx context.Context) error {
