@@ -9,6 +9,10 @@ import (
 // StandardAuthorizer is the value of authorizer.class.name that turns ACLs on (KIP-801).
 const StandardAuthorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 
+// NoAuthorizer is the value that turns ACLs off in a cluster that has enforced them. An empty one does not,
+// because an unset variable of a template looks the same.
+const NoAuthorizer = "none"
+
 const authorizerKey = "authorizer.class.name"
 
 // GroupsClaimKey is the broker key that names the claim with the groups of an OAuth login.
@@ -22,7 +26,7 @@ var authorizationKeys = []keyDef{
 		"Whether every principal may access a resource that has no ACLs; otherwise only super users may."},
 	{"authorizer.class.name", TypeString, "", anyValue, static, implemented,
 		"Set it to " + StandardAuthorizer + " to enforce ACLs; " +
-			"empty allows every request, and must be explicit in a cluster with ACLs."},
+			"none allows every request, as does empty if ACLs were never enforced."},
 	{"moldau.audit.log.file", TypeString, "", anyValue, static, implemented,
 		"File for the audit log, with one JSON object per line; empty writes audit events to the node's log."},
 	{"moldau.audit.log.file.bytes", TypeLong, "104857600", atLeast(65536), static, implemented,
@@ -38,7 +42,7 @@ var authorizationKeys = []keyDef{
 // Authorization configures ACLs and the audit log.
 type Authorization struct {
 	Enabled        bool
-	IsOmitted      bool     // the config lacks the key, which differs from an empty value
+	IsOmitted      bool     // the key is absent or empty, which differs from NoAuthorizer
 	SuperUsers     []string // principals of the form type:name
 	AllowIfNoACL   bool
 	GroupsClaim    string // empty: logins have no groups
@@ -53,11 +57,11 @@ func (a *Authorization) DeniesByDefault() bool { return a.Enabled && !a.AllowIfN
 func (a *Authorization) UsesGroups() bool { return a.GroupsClaim != "" }
 
 func (r *reader) readAuthorization(b *Broker) {
-	_, isSet := r.layers.Static[authorizerKey]
+	authorizer := strings.TrimSpace(r.get(authorizerKey))
 	b.Authorization = Authorization{
 		// Any other class is rejected later, because its rules would not be enforced.
-		Enabled:        strings.TrimSpace(r.get(authorizerKey)) == StandardAuthorizer,
-		IsOmitted:      !isSet,
+		Enabled:        authorizer == StandardAuthorizer,
+		IsOmitted:      authorizer == "",
 		SuperUsers:     SplitSuperUsers(r.get("super.users")),
 		AllowIfNoACL:   r.boolean("allow.everyone.if.no.acl.found"),
 		GroupsClaim:    strings.TrimSpace(r.get(GroupsClaimKey)),

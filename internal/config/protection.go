@@ -17,7 +17,7 @@ type protection struct {
 // missingProtections are the keys that request a protection that this broker does not provide.
 // Ignoring one would leave a broker more open than its operator believes, so it is an error.
 var missingProtections = map[string]protection{
-	"authorizer.class.name": {[]string{StandardAuthorizer},
+	"authorizer.class.name": {[]string{StandardAuthorizer, NoAuthorizer},
 		"its rules would not be enforced, because the only authorizer is " + StandardAuthorizer},
 	"create.topic.policy.class.name": {nil, "topics would be created without the policy's approval"},
 	"alter.config.policy.class.name": {nil, "configurations would be changed without the policy's approval"},

@@ -134,7 +134,7 @@ func (b *Broker) checkOmittedAuthorizer(context.Context) error {
 	}
 	return errors.New("the cluster has enforced ACLs, but the config of this node lacks authorizer.class.name; " +
 		"set authorizer.class.name=" + config.StandardAuthorizer + " and super.users, " +
-		"or allow every request with the empty value: authorizer.class.name=")
+		"or allow every request with authorizer.class.name=" + config.NoAuthorizer)
 }
 
 func (b *Broker) awaitCommittedMetadata(ctx context.Context) error {

@@ -42,7 +42,11 @@ func TestOmittedAuthorizerDoesNotOpenACluster(t *testing.T) {
 				c.launch(3)
 				expectErrorWith(t, c.awaitExit(3), refusal)
 
-				c.configure(3, "authorizer.class.name=")
+				c.configure(3, "authorizer.class.name=") // as from an unset variable
+				c.launch(3)
+				expectErrorWith(t, c.awaitExit(3), refusal)
+
+				c.configure(3, "authorizer.class.name=none")
 				c.start(3)
 			})
 		})

@@ -144,7 +144,7 @@ func TestJoinedVoterMustBeASuperUser(t *testing.T) {
 		c.launch(3)
 		expectErrorWith(t, c.awaitExit(3), "as User:ANONYMOUS,")
 
-		c.configure(3, "authorizer.class.name=")
+		c.configure(3, "authorizer.class.name=none")
 		c.start(3)
 		c.awaitISR("events", 0, 3)
 	})
