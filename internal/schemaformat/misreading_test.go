@@ -90,6 +90,8 @@ func TestProtobufUpdates(t *testing.T) {
 		{`optional int32 a = 1;`, `reserved 1;`, "BF"},
 		{`reserved 1 to 5;`, `optional int32 b = 5;`, "-"},
 		{`reserved 1; reserved "a";`, `optional int32 a = 1;`, "BF"},
+		{`reserved 1, 2; reserved "a", "b";`, `optional int32 b = 1;`, "-"},
+		{enum(`NEW = 1; PAID = 2;`), enum(`PAID = 2; NEW = 1;`), "-"},
 		{enum(`NEW = 0; PAID = 1;`), `optional int32 e = 1;`, "BF"},
 		{enum(`NEW = 0; PAID = 1;`), `optional int64 e = 1;`, "B"},
 		{enum(`NEW = 0; PAYED = 1;`), aliased, "BF"},

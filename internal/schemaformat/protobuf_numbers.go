@@ -34,7 +34,7 @@ func (c protoChecker) compareFieldNumbers(reader, writer *messageProto, at *path
 }
 
 // findReusedNumbers finds the fields of the newer schema whose numbers the older one reserves. Records from
-// before that have another field there, unless a reserved name shows that it is the same one.
+// before that have another field there, unless the only reserved name shows that it is the same one.
 func (c protoChecker) findReusedNumbers(reader, writer *messageProto, at *path) (problems []problem) {
 	older, newer := writer, reader
 	if c.isWriterNewer {
@@ -44,7 +44,7 @@ func (c protoChecker) findReusedNumbers(reader, writer *messageProto, at *path) 
 		if !c.spend(len(older.GetReservedRange()) + len(older.GetReservedName())) {
 			return nil
 		}
-		if reserves(older, f.GetNumber()) && !slices.Contains(older.GetReservedName(), f.GetName()) {
+		if reserves(older, f.GetNumber()) && !slices.Equal(older.GetReservedName(), []string{f.GetName()}) {
 			problems = c.merge(problems, c.misreadingf(at.child(f.GetName()), "the old schema reserves the number %d, "+
 				"which earlier records use for another field; take an unused one", f.GetNumber()))
 		}
@@ -140,7 +140,7 @@ func (c protoChecker) findReusedValues(reader, writer *enumProto, at *path) (pro
 		older, newer = newer, older
 	}
 	for _, v := range newer.GetValue() {
-		if c.reservesValue(older, v.GetNumber()) && !slices.Contains(older.GetReservedName(), v.GetName()) {
+		if c.reservesValue(older, v.GetNumber()) && !slices.Equal(older.GetReservedName(), []string{v.GetName()}) {
 			problems = c.merge(problems, c.misreadingf(at, "the old schema reserves the number %d of %.200s, which "+
 				"earlier records use for another value; take an unused one", v.GetNumber(), v.GetName()))
 		}

@@ -69,7 +69,13 @@ func (c protoChecker) compareLabels(reader, writer protoField, at *path) []probl
 func (c protoChecker) compareDefaults(reader, writer protoField, at *path) []problem {
 	isAlwaysWritten := writer.label == "required"
 	read, written := defaultOf(reader), defaultOf(writer)
-	if read == written || isAlwaysWritten || reader.label == "repeated" {
+	if isAlwaysWritten || reader.label == "repeated" {
+		return nil
+	}
+	if read == "" && written == "" {
+		return c.compareFirstValues(reader, writer, at)
+	}
+	if read == written {
 		return nil
 	}
 	isImplicitEnumValue := reader.GetTypeName() != "" && (read == "" || written == "")
@@ -78,6 +84,17 @@ func (c protoChecker) compareDefaults(reader, writer protoField, at *path) []pro
 	}
 	return c.misreadingf(at, "the default is %.200s in %s, but %.200s in %s, and records do not contain it",
 		cmp.Or(read, "zero"), c.reader, cmp.Or(written, "zero"), c.writer)
+}
+
+// compareFirstValues checks the implicit default of an enum, which in proto2 may have any number.
+func (c protoChecker) compareFirstValues(reader, writer protoField, at *path) []problem {
+	read := c.readerSchema.typeOf(reader.fieldProto).symbol.enum.GetValue()
+	written := c.writerSchema.typeOf(writer.fieldProto).symbol.enum.GetValue()
+	if len(read) == 0 || len(written) == 0 || read[0].GetNumber() == written[0].GetNumber() {
+		return nil
+	}
+	return c.misreadingf(at, "the default is %.200s in %s, but %.200s in %s; keep the first value of the enum first",
+		read[0].GetName(), c.reader, written[0].GetName(), c.writer)
 }
 
 // defaultOf returns the default of a field in one spelling, and "" for none or the zero value.
