@@ -144,7 +144,7 @@ func (c *classicGroup) replay(v *kmsg.GroupMetadataValue) {
 			m = before[at]
 		}
 		m.replay(stored, c.protocol)
-		if c.protocolType == consumerProtocolType {
+		if c.protocolType == consumerProtocolType && c.protocol != streamsProtocol {
 			m.replayTopics(stored, v.CurrentStateTimestamp)
 		}
 		c.members = append(c.members, m)

@@ -20,6 +20,10 @@ import (
 // A classic member does not notice anything, and a cooperative one even keeps its positions in a
 // rebalance. Its next heartbeat or join therefore evicts it, after which every client starts afresh.
 
+// streamsProtocol is the assignor of Moldau's streams library. Its members follow topic IDs by
+// themselves, so an eviction would only make them process records again.
+const streamsProtocol = "moldau-streams"
+
 // predecessorCheck returns a function that reports whether an offset from a member is its position in
 // another topic of the same name.
 func (op *groupOp) predecessorCheck(memberID string) func(CommitOffset) bool {
