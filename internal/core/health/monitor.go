@@ -89,6 +89,16 @@ type Sample struct {
 	HasController bool // the node knows an active controller
 }
 
+// SlowDisks returns the indexes of the disks for which the broker is suspected of SlowSyncs.
+func (s *Status) SlowDisks() (slow []int) {
+	for i, d := range s.Disks {
+		if s.Report.WasSlow && d.Sync >= slowSyncMin {
+			slow = append(slow, i)
+		}
+	}
+	return slow
+}
+
 // Status returns the current status.
 func (m *Monitor) Status() Status { return m.status }
 

@@ -220,11 +220,9 @@ func (h *Health) Warnings() (all []string) {
 	if disk := s.Report.Disk; disk.IsStuck() {
 		all = append(all, disk.String())
 	}
-	for i, d := range s.Disks {
-		if s.Report.WasSlow && d.Sync > 0 && d.Sync == s.Report.Sync {
-			all = append(all, fmt.Sprintf("its slowest disk is that of %s, where a sync takes %v",
-				h.opt.Disks[i].Dir, d.Sync.Round(time.Millisecond)))
-		}
+	for _, i := range s.SlowDisks() {
+		took := s.Disks[i].Sync.Round(time.Millisecond)
+		all = append(all, fmt.Sprintf("a sync in %s takes %v", h.opt.Disks[i].Dir, took))
 	}
 	if s.CutOff {
 		all = append(all, "it has no contact with the active controller, so its metadata may be outdated")
