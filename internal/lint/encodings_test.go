@@ -29,6 +29,7 @@ var encodedThings = []struct {
 
 // withoutGolden says why a thing or a package needs no golden bytes.
 var withoutGolden = map[string]string{
+	"AllMechanismsTag": "only its presence counts",
 	"RecordsEndTag":    "only its presence counts",
 	"moldau.probe":     "it is never read",
 	"moldau.repaired":  "it is empty",

@@ -2,6 +2,10 @@ package admin
 
 import (
 	"context"
+	"crypto/pbkdf2"
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/sha512"
 	"errors"
 	"fmt"
 	"maps"
@@ -10,8 +14,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/kit/humanize"
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // User is a user with SCRAM credentials.
@@ -163,30 +169,36 @@ func (cl *Client) DeleteUser(ctx context.Context, name string) error {
 // ReplaceCredentials changes the credentials of a user from those of before to the given ones, all
 // with the same password. With no credentials, it deletes the user.
 //
-// The protocol allows one credential per user and request, so after an error some may have changed.
-// The call can then be repeated.
+// The change is atomic, except with Apache Kafka and earlier releases, which take one credential per request.
 func (cl *Client) ReplaceCredentials(ctx context.Context, before User, after []Credential, password string) error {
+	var steps []kmsg.AlterUserSCRAMCredentialsRequest
+	var all kmsg.AlterUserSCRAMCredentialsRequest
+	all.UnknownTags.Set(wire.AllMechanismsTag, []byte{})
 	for _, c := range after {
-		upsert := kadm.UpsertSCRAM{
-			User:       before.Name,
-			Mechanism:  scramMechanisms[c.Mechanism],
-			Iterations: c.Iterations,
-			Password:   password,
+		upsertion, err := newUpsertion(before.Name, c, password)
+		if err != nil {
+			return err
 		}
-		if err := cl.alterUser(ctx, before.Name, nil /* deletions */, []kadm.UpsertSCRAM{upsert}); err != nil {
-			return fmt.Errorf("set the %s credential of user %s: %w", c.Mechanism, before.Name, err)
-		}
+		all.Upsertions = append(all.Upsertions, upsertion)
+		steps = append(steps, kmsg.AlterUserSCRAMCredentialsRequest{Upsertions: all.Upsertions[len(all.Upsertions)-1:]})
 	}
 	for _, c := range before.Credentials {
 		if slices.ContainsFunc(after, func(kept Credential) bool { return kept.Mechanism == c.Mechanism }) {
 			continue
 		}
-		err := cl.alterUser(ctx, before.Name, []kadm.DeleteSCRAM{
-			{User: before.Name, Mechanism: scramMechanisms[c.Mechanism]},
-		}, nil /* upserts */)
-		if err != nil {
-			return fmt.Errorf("delete the %s credential of user %s: %w", c.Mechanism, before.Name, err)
+		deletion := kmsg.AlterUserSCRAMCredentialsRequestDeletion{
+			Name:      before.Name,
+			Mechanism: int8(scramMechanisms[c.Mechanism]),
 		}
+		all.Deletions = append(all.Deletions, deletion)
+		steps = append(steps, kmsg.AlterUserSCRAMCredentialsRequest{Deletions: all.Deletions[len(all.Deletions)-1:]})
+	}
+	err := cl.alterUser(ctx, &all)
+	if errors.Is(err, kerr.DuplicateResource) {
+		err = cl.alterUserInSteps(ctx, steps)
+	}
+	if err != nil {
+		return fmt.Errorf("change the credentials of user %s: %w", before.Name, err)
 	}
 	// The wait may open connections. If an existing user is the caller, those would log in with the
 	// old password and fail, so only the creation of a user waits.
@@ -196,14 +208,52 @@ func (cl *Client) ReplaceCredentials(ctx context.Context, before User, after []C
 	return nil
 }
 
-func (cl *Client) alterUser(
-	ctx context.Context, name string, deletions []kadm.DeleteSCRAM, upserts []kadm.UpsertSCRAM,
-) error {
-	altered, err := cl.Kadm.AlterUserSCRAMs(ctx, deletions, upserts)
+// newUpsertion derives the salted password of RFC 5802.
+func newUpsertion(user string, c Credential, password string) (kmsg.AlterUserSCRAMCredentialsRequestUpsertion, error) {
+	mechanism := scramMechanisms[c.Mechanism]
+	newHash := sha256.New
+	if mechanism == kadm.ScramSha512 {
+		newHash = sha512.New
+	}
+	salt := []byte(rand.Text())
+	salted, err := pbkdf2.Key(newHash, password, salt, int(c.Iterations), newHash().Size())
+	return kmsg.AlterUserSCRAMCredentialsRequestUpsertion{
+		Name:           user,
+		Mechanism:      int8(mechanism),
+		Iterations:     c.Iterations,
+		Salt:           salt,
+		SaltedPassword: salted,
+	}, err
+}
+
+func (cl *Client) alterUserInSteps(ctx context.Context, steps []kmsg.AlterUserSCRAMCredentialsRequest) error {
+	for i := range steps {
+		err := cl.alterUser(ctx, &steps[i])
+		if err != nil && i > 0 {
+			return fmt.Errorf("only some mechanisms have changed, so repeat this: %w", err)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (cl *Client) alterUser(ctx context.Context, req *kmsg.AlterUserSCRAMCredentialsRequest) error {
+	resp, err := req.RequestWith(ctx, cl.Kafka)
 	if err != nil {
 		return Translate(err)
 	}
-	return translateAlterError(altered[name].Err, altered[name].ErrMessage)
+	for _, r := range resp.Results { // of one user
+		var message string
+		if r.ErrorMessage != nil {
+			message = *r.ErrorMessage
+		}
+		if err := translateAlterError(kerr.ErrorForCode(r.ErrorCode), message); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // translateAlterError words the error of a change of users or quotas. It prefers the broker's

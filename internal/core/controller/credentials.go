@@ -12,6 +12,7 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/staterecord"
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // The limits of a SCRAM credential. Those of the iterations are Kafka's (S-11).
@@ -20,28 +21,34 @@ const (
 	userNameMax, saltMax         = 1024, 1024 // bytes
 )
 
+// credentialChange is what a request does to one user.
+type credentialChange struct {
+	records    []staterecord.Record
+	mechanisms []int8
+	err        *apiError
+}
+
 // AlterUserScramCredentials sets and deletes SCRAM credentials (KIP-554). As in Kafka, a request may
-// name each user only once, even for different mechanisms.
+// name each user only once, even for different mechanisms, unless it has wire.AllMechanismsTag.
 func AlterUserScramCredentials(
 	im *metadata.Image, req *kmsg.AlterUserSCRAMCredentialsRequest, env Env,
 ) (*kmsg.AlterUserSCRAMCredentialsResponse, []staterecord.Record) {
-	type change struct {
-		record staterecord.Record
-		err    *apiError
-	}
+	var mayRepeatUsers bool
+	req.UnknownTags.Each(func(tag uint32, _ []byte) { mayRepeatUsers = mayRepeatUsers || tag == wire.AllMechanismsTag })
 	var users []string
-	changes := map[string]change{}
-	add := func(user string, record staterecord.Record, err *apiError) {
-		switch before, repeated := changes[user]; {
-		case !repeated:
+	changes := map[string]credentialChange{}
+	add := func(user string, mechanism int8, record staterecord.Record, err *apiError) {
+		c, isRepeated := changes[user]
+		switch {
+		case !isRepeated:
 			users = append(users, user)
-			changes[user] = change{record, err}
-		case before.err == nil:
-			changes[user] = change{
-				err: apiErrorf(errcode.DuplicateResource,
-					"the user is in the request more than once; send one request for each mechanism"),
-			}
+		case c.err != nil:
+			return
+		case !mayRepeatUsers || slices.Contains(c.mechanisms, mechanism):
+			err = apiErrorf(errcode.DuplicateResource,
+				"the user is in the request more than once; send one request for each mechanism")
 		}
+		changes[user] = credentialChange{append(c.records, record), append(c.mechanisms, mechanism), err}
 	}
 	// The checks of static reject a change after which a password in a node's static config would
 	// still be accepted, or would differ from the stored one.
@@ -54,7 +61,7 @@ func AlterUserScramCredentials(
 		if err == nil {
 			err = static.checkDeletion(d.Name)
 		}
-		add(d.Name, &staterecord.RemoveScramCredential{User: d.Name, Mechanism: d.Mechanism}, err)
+		add(d.Name, d.Mechanism, &staterecord.RemoveScramCredential{User: d.Name, Mechanism: d.Mechanism}, err)
 	}
 	for _, u := range req.Upsertions {
 		record, err := newCredential(u)
@@ -62,14 +69,16 @@ func AlterUserScramCredentials(
 			replaces := im.ScramCredential(u.Name, u.Mechanism) != nil
 			err = static.checkNewPassword(u.Name, replaces, env)
 		}
-		add(u.Name, record, err)
+		add(u.Name, u.Mechanism, record, err)
 	}
 	remaining := im.ScramCredentialCount() // a replaced credential counts twice, which cannot yield 0
 	for _, c := range changes {            // order does not matter: they are counted
-		if _, deletes := c.record.(*staterecord.RemoveScramCredential); c.err == nil && deletes {
-			remaining--
-		} else if c.err == nil {
-			remaining++
+		for _, record := range c.records {
+			if _, deletes := record.(*staterecord.RemoveScramCredential); c.err == nil && deletes {
+				remaining--
+			} else if c.err == nil {
+				remaining++
+			}
 		}
 	}
 	var requestErr *apiError
@@ -92,7 +101,7 @@ func AlterUserScramCredentials(
 		}
 		c.err.writeTo(&result.ErrorCode, &result.ErrorMessage)
 		if c.err == nil {
-			recs = append(recs, c.record)
+			recs = append(recs, c.records...)
 		}
 		resp.Results = append(resp.Results, result)
 	}
@@ -106,17 +115,23 @@ func AlterUserScramCredentials(
 }
 
 // revokeTokensOfDeletedUsers returns the records that remove the delegation tokens of the users whose
-// last credential recs delete. Such a user could otherwise go on logging in. recs name each user once.
+// last credential recs delete. Such a user could otherwise go on logging in.
 func revokeTokensOfDeletedUsers(im *metadata.Image, recs []staterecord.Record) (removals []staterecord.Record) {
-	owners := map[string]bool{}
+	deletions := map[string]int{}
+	hasNewCredential := map[string]bool{}
 	for _, rec := range recs {
-		r, ok := rec.(*staterecord.RemoveScramCredential)
-		if !ok {
-			continue
+		switch r := rec.(type) {
+		case *staterecord.RemoveScramCredential:
+			deletions[r.User]++
+		case *staterecord.ScramCredential:
+			hasNewCredential[r.User] = true
 		}
-		hasBoth := im.ScramCredential(r.User, staterecord.ScramSHA256) != nil &&
-			im.ScramCredential(r.User, staterecord.ScramSHA512) != nil
-		owners["User:"+r.User] = !hasBoth
+	}
+	owners := map[string]bool{}
+	for user, n := range deletions { // order does not matter: each user has its own key
+		hasBoth := im.ScramCredential(user, staterecord.ScramSHA256) != nil &&
+			im.ScramCredential(user, staterecord.ScramSHA512) != nil
+		owners["User:"+user] = !hasNewCredential[user] && (!hasBoth || n == 2)
 	}
 	for t := range im.DelegationTokens() {
 		if owners[t.Owner] {

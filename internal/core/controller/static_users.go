@@ -146,19 +146,22 @@ func (s staticUsers) checkNewPassword(name string, replaces bool, env Env) *apiE
 
 // ConfirmStaticPasswords returns the users to whom req gives the password that they have in static.
 // A user may be listed there several times, for example once per listener, and all its entries must
-// match. It derives one key for each static user that req names, so it should not run on the
+// match. It derives keys for each static user that req names, so it should not run on the
 // quorum's goroutine.
 func ConfirmStaticPasswords(req *kmsg.AlterUserSCRAMCredentialsRequest, static []config.StaticUser) []string {
-	upsertions := map[string]kmsg.AlterUserSCRAMCredentialsRequestUpsertion{}
+	const mechanisms = 2
+	upsertions := map[string][]kmsg.AlterUserSCRAMCredentialsRequestUpsertion{}
 	for _, u := range req.Upsertions {
-		upsertions[u.Name] = u // the controller rejects a user that is repeated
+		if len(upsertions[u.Name]) < mechanisms { // the controller rejects a user with more
+			upsertions[u.Name] = append(upsertions[u.Name], u)
+		}
 	}
 	matchesAll := map[string]bool{}
 	for _, user := range static {
-		u, named := upsertions[user.Name]
-		matches, seen := matchesAll[user.Name]
-		if named && (matches || !seen) {
-			matchesAll[user.Name] = setsPassword(u, user.Password)
+		for _, u := range upsertions[user.Name] {
+			if matches, seen := matchesAll[user.Name]; matches || !seen {
+				matchesAll[user.Name] = setsPassword(u, user.Password)
+			}
 		}
 	}
 	var confirmed []string

@@ -4,7 +4,8 @@ package api
 //
 // Behaviour: Sets and deletes SCRAM credentials (KIP-554). A request may name each user once. A new
 // password applies to new logins and re-authentications; it closes no connection.
-// Differs from Apache: Deleting a user's last credential closes the connections that have logged in
+// Differs from Apache: With wire.AllMechanismsTag, a request changes all of a user's mechanisms at once.
+// Deleting a user's last credential closes the connections that have logged in
 // with its password, and revokes the delegation tokens that it owns.
 // A user name and a salt have at most 1,024 bytes. If a node's static config
 // has a password for the user too, a change to any other password and a deletion fail with

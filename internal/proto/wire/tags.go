@@ -49,6 +49,9 @@ const (
 	// TombstonesTag of a partition in ListOffsets asks for a tombstone.Removed, and holds it in the response.
 	// A Fetch response has it for a follower that may be affected.
 	TombstonesTag = 10401
+	// AllMechanismsTag of AlterUserScramCredentials is empty. The request may then name a user once for each
+	// mechanism, and changes all of those credentials or none.
+	AllMechanismsTag = 10100
 )
 
 // The fields that add data to the requests between nodes.
