@@ -65,6 +65,22 @@ func TestACLCommands(t *testing.T) {
 	s.expect("acl list", exitOK, "3 ACLs")
 }
 
+func TestACLThatWouldMatchNobodyIsRefused(t *testing.T) {
+	s := aclShell(t, t.TempDir(), "User:ANONYMOUS")
+	const deny = "acl create --deny --operation read "
+	s.expect(deny+"--principal reader,shop --group g", exitFailed, "the name of one principal")
+	s.expect(deny+"--principal read* --group g", exitFailed, "only a literal *")
+	s.expect(deny+"--principal reader --group a,b", exitFailed, "the name of one group")
+	s.expect(deny+"--principal CN=*.shop,O=Shop --group g", exitOK, "created 1 ACL")
+	s.expect(deny+"--principal CN=*.shop,O=Shop --group g", exitOK, "created 0 ACLs; 1 existed already")
+}
+
+func TestSinksGroupCannotBeMoved(t *testing.T) {
+	s, topic := brokerShell(t)
+	s.mustRun("", "topic", "create", topic)
+	s.expect("group seek moldau-pg-sink-archive --to start --topic "+topic, exitFailed, "only a copy")
+}
+
 func TestACLsForGroups(t *testing.T) {
 	s := newApplyShell(t, config.GroupsClaimKey+"=groups")
 	const read = " --operation read --topic orders"

@@ -53,7 +53,7 @@ func TestShareGroupCommands(t *testing.T) {
 	s.mustRun("", "group", "seek", group, "--to", "2", "--topic", topic)
 	s.mustRun("", "group", "seek", group, "--to", "1")
 	g = s.describeGroup(group)
-	if g.State != "Empty" || g.LagRecords != 2 || g.Partitions[0].LagSeconds == nil {
+	if g.State != "Empty" || g.Records != 2 || g.Partitions[0].LagSeconds == nil {
 		t.Errorf("after the seek: %+v", g)
 	}
 	s.expect("group offsets "+group, exitOK, topic+",0,1")

@@ -54,11 +54,11 @@ func TestGroupLifecycle(t *testing.T) {
 	}
 	s.mustRun("", "group", "seek", group, "--to", "+1")
 	g := s.describeGroup(group)
-	if g.State != "Empty" || g.LagRecords != 3 || *g.Partitions[0].Lag != 3 || g.Partitions[0].LagSeconds == nil {
+	if g.State != "Empty" || g.Records != 3 || *g.Partitions[0].Lag != 3 || g.Partitions[0].LagSeconds == nil {
 		t.Errorf("after the seek: %+v", g)
 	}
 	s.mustRun("", "group", "seek", group, "--file", saved)
-	if g := s.describeGroup(group); g.LagRecords != 0 {
+	if g := s.describeGroup(group); g.Records != 0 {
 		t.Errorf("after seeking to the saved offsets: %+v", g)
 	}
 	for line, want := range map[string]string{
@@ -119,7 +119,7 @@ func TestInterruptedGroupConsumeLeavesGroup(t *testing.T) {
 	case <-time.After(5 * time.Second): // the limit for leaving a group
 		t.Fatal("the interrupted member did not exit")
 	}
-	if g := s.describeGroup(group); g.State != "Empty" || g.LagRecords != 0 {
+	if g := s.describeGroup(group); g.State != "Empty" || g.Records != 0 {
 		t.Errorf("after a member was interrupted: %+v", g)
 	}
 }
@@ -219,7 +219,7 @@ func TestGroupConsumeHandlesBrokenPipe(t *testing.T) {
 	if err := member.Run(); err != nil {
 		t.Errorf("the member exited with %v", err)
 	}
-	if g := s.describeGroup(topic); g.State != "Empty" || g.LagRecords != 1 {
+	if g := s.describeGroup(topic); g.State != "Empty" || g.Records != 1 {
 		t.Errorf("after the member exited: %+v", g)
 	}
 }
@@ -257,7 +257,7 @@ func TestSeekIncludesUncommittedPartitions(t *testing.T) {
 
 func TestLagReportsUncommittedPartitions(t *testing.T) {
 	s, name := setUpPartiallyCommittedGroup(t)
-	if got := s.mustRun("", "group", "describe", name); !strings.Contains(got, "not counting 1 partition") {
+	if got := s.mustRun("", "group", "describe", name); !strings.Contains(got, "with 1 partition without") {
 		t.Errorf("described:\n%s", got)
 	}
 }
@@ -282,7 +282,7 @@ func TestLagExcludesDeletedRecords(t *testing.T) {
 	}{{"5", 15, 0}, {"12", 8, 7}, {"end", 0, 15}} {
 		s.mustRun("", "topic", "trim-prefix", topic, "--before", tc.before)
 		g := s.describeGroup(group)
-		if g.LagRecords != tc.waiting || g.DeletedUnread != tc.deleted || g.Partitions[0].LagSeconds == nil {
+		if g.Records != tc.waiting || g.DeletedUnread != tc.deleted || g.Partitions[0].LagSeconds == nil {
 			t.Errorf("trimmed before %s: %+v", tc.before, g)
 		}
 	}

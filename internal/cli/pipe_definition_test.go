@@ -48,7 +48,8 @@ func TestPipeNameKeepsItsDefinition(t *testing.T) {
 	s.mustRun("", "pipe", "forget", "p")
 	expect(exitFailed, "has offsets outside this range", "--from 6 --until 7")
 	expect(exitOK, "written=1", "--from 1 --until 5 --to other")
-	s.mustRun("", "group", "delete", "moldau-pipe-p", "--yes")
+	s.expect("group delete moldau-pipe-p --yes", exitFailed, "writes all its records again")
+	s.mustRun("", "group", "delete", "moldau-pipe-p", "--yes", "--allow-breaking", "p")
 	expect(exitOK, "written=1", "--from 6 --until 7")
 	s.awaitOutput("consume out --until end -f %v", "123secret6")
 

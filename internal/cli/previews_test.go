@@ -47,6 +47,29 @@ func TestChangeOfABrokerConfigSaysWhereItDoesNotApply(t *testing.T) {
 	})
 }
 
+func TestOneOddTimestampDrawsNoOutage(t *testing.T) {
+	s, topic := brokerShell(t)
+	s.mustRun("", "topic", "create", topic, "-p", "1")
+	start := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	lines := fmt.Sprintf(`{"timestamp":%d}`+"\n", start.Unix()) // in seconds
+	for i := range 400 {
+		at := start.Add(time.Duration(i) * 6 * time.Minute)
+		if i == 25 {
+			at = at.Add(30 * time.Hour)
+		}
+		lines += fmt.Sprintf(`{"timestamp":%d}`+"\n", at.UnixMilli())
+	}
+	s.mustRun(lines, "produce", topic, "--json")
+	got := s.mustRun("", "topic", "count", topic, "--per", "1h", "--until", "@2026-01-02T16:00:00Z", "-o", "json")
+	var counts admin.Counts
+	if err := json.Unmarshal([]byte(got), &counts); err != nil {
+		t.Fatal(err)
+	}
+	if len(counts.Steps) != 40 || slices.ContainsFunc(counts.Steps, func(c admin.Count) bool { return c.Records != 10 }) {
+		t.Errorf("want 40 steps of 10 records, got %s", got)
+	}
+}
+
 func TestTopicCountEstimatesEachStep(t *testing.T) {
 	s, topic := brokerShell(t)
 	s.mustRun("", "topic", "create", topic, "-p", "2")

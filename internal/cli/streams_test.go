@@ -159,7 +159,7 @@ func TestStreamsApplicationLifecycle(t *testing.T) {
 		t.Errorf("the topology of an application that does not run: %d %s%s", r.code, r.stdout, r.stderr)
 	}
 	s.mustRun("", "topic", "delete", kept)
-	if l := lag(); l.Lag != 2 || len(l.Partitions) != 2 || len(l.Changelogs) != 0 {
+	if l := lag(); l.Records != 2 || len(l.Partitions) != 2 || len(l.Changelogs) != 0 {
 		t.Errorf("after the reset: %+v", l)
 	}
 	s.mustRun("", "topic", "describe", otherChangelog)
@@ -238,8 +238,8 @@ func TestLagWithoutCommittedOffsets(t *testing.T) {
 		}
 		lags = append(lags, *p.Lag)
 	}
-	if !slices.Equal(lags, []int64{0, 3, 0, 3}) || l.Lag != 6 {
-		t.Errorf("lag per partition %v, total %d", lags, l.Lag)
+	if !slices.Equal(lags, []int64{0, 3, 0, 3}) || l.Records != 6 {
+		t.Errorf("lag per partition %v, total %d", lags, l.Records)
 	}
 	if got := s.mustRun("", "streams", "describe", name); !strings.Contains(got, "6 records\n") {
 		t.Errorf("described:\n%s", got)

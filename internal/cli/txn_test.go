@@ -244,7 +244,7 @@ func TestMarkersAndEmptyPartitionsAreNoLag(t *testing.T) {
 	for offset, lag := range map[string]string{"0": "1", "1": "0", "2": "0"} {
 		s.mustRun("", "group", "seek", name, "--topic", name+":0", "--to", offset)
 		got := s.mustRun("", "group", "describe", name)
-		if !strings.Contains(got, " "+lag+" record") || strings.Contains(got, "not counting") {
+		if !strings.Contains(got, " "+lag+" record") || strings.Contains(got, "at least") {
 			t.Errorf("at offset %s:\n%s", offset, got)
 		}
 		if got := s.mustRun("", "group", "list", name); !strings.HasSuffix(got, " "+lag+"\n") {

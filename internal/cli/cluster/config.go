@@ -128,7 +128,10 @@ is its ID; omit it to change all brokers.`,
 					return err
 				}
 			}
-			find := func() []string { return cl.Admin.FindDataLoss(cmd.Context(), kind, []string{name}, changes) }
+			find := func() []string {
+				risks := cl.Admin.FindDataLoss(cmd.Context(), kind, []string{name}, changes)
+				return append(risks, cl.Admin.FindLockout(changes)...)
+			}
 			if err := c.AskAboutRisks(cmd.Context(), yes, "change the configuration", find); err != nil {
 				return err
 			}

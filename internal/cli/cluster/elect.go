@@ -62,7 +62,7 @@ The command covers all topics unless some are named. The exit code is 1 if a par
 }
 
 func elect(ctx context.Context, c *command.CLI, o electOptions) error {
-	cl, err := c.ConnectQuietly(ctx)
+	cl, err := c.ConnectQuietly(ctx, c.TrackChanges())
 	if err != nil {
 		return err
 	}

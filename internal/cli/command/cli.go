@@ -80,6 +80,7 @@ type CLI struct {
 
 	principal *atomic.Pointer[string] // see rememberPrincipal; may be nil
 	resolver  *resolver.Resolver      // of all connections to brokers; may be nil
+	changes   *admin.SentChanges      // nil outside Execute
 }
 
 // InterruptContext returns a context that ends at SIGINT or SIGTERM.
@@ -126,6 +127,8 @@ func (c *CLI) Execute(ctx context.Context, root *cobra.Command, args []string) i
 		c.registerFlagCompletions(root)
 	}
 	started := trackRunStart(root)
+	c.changes = new(admin.SentChanges)
+	judge := c.changes.Watch()
 	cmd, err := root.ExecuteContextC(ctx)
 	if err == nil {
 		return exitOK
@@ -145,6 +148,9 @@ func (c *CLI) Execute(ctx context.Context, root *cobra.Command, args []string) i
 		}
 		fmt.Fprintf(c.Stderr, "Run '%s --help' for usage.\n", cmd.CommandPath())
 		return exitUsage
+	}
+	if isDryRun, _ := cmd.Flags().GetBool("dry-run"); !isDryRun { // most commands lack the flag
+		err = judge(err)
 	}
 	c.reportError(err)
 	return exitFailed

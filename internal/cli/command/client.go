@@ -198,6 +198,9 @@ func (c *CLI) WithClient(run func(context.Context, *Client, []string) error) fun
 // Connect checks that a bootstrap broker responds and returns a client for its cluster. opts are
 // applied after the default options. The caller must close the client.
 func (c *CLI) Connect(ctx context.Context, opts ...kgo.Opt) (*Client, error) {
+	if len(opts) == 0 {
+		opts = []kgo.Opt{c.TrackChanges()}
+	}
 	cl, err := c.ConnectQuietly(ctx, append([]kgo.Opt{WarnOfUnreachableBrokers(c.Stderr)}, opts...)...)
 	if err != nil {
 		return nil, err
@@ -209,6 +212,12 @@ func (c *CLI) Connect(ctx context.Context, opts ...kgo.Opt) (*Client, error) {
 		}
 	}
 	return cl, nil
+}
+
+// TrackChanges returns the option with which an error says if the outcome of a change is unknown. Connect adds it
+// unless it gets other options, as from a command that produces or consumes, and says itself how far it has come.
+func (c *CLI) TrackChanges() kgo.Opt {
+	return kgo.WithHooks(cmp.Or(c.changes, new(admin.SentChanges)))
 }
 
 // ConnectQuietly is like Connect, but the client does not warn about unreachable or silent brokers.

@@ -86,7 +86,7 @@ type Breaking struct{ Applications []string }
 // AddFlag adds --allow-breaking.
 func (b *Breaking) AddFlag(cmd *cobra.Command) {
 	cmd.Flags().StringSliceVar(&b.Applications, "allow-breaking", nil,
-		"streams applications whose state the change may make unusable")
+		"streams applications or pipes whose state the change may make unusable")
 }
 
 // CheckConflicts returns an error if a conflict needs a consent that the flag does not give. Otherwise it

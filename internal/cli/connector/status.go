@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -31,14 +32,14 @@ With a NAME, it fails unless that connector and all its tables are working.` + o
 		Example: fmt.Sprintf("  moldau %s status\n  moldau %[1]s status shop -o json", system),
 		Args:    command.ArgsBetween(0, 1),
 		RunE: c.WithClient(func(ctx context.Context, cl *command.Client, args []string) error {
-			connectors, err := cl.Admin.ListConnectors(ctx, system, c.Now())
+			name := strings.Join(args, "") // of at most one
+			connectors, err := cl.Admin.DescribeConnectors(ctx, system, name, c.Now())
 			if err != nil {
 				return err
 			}
 			if len(args) == 0 {
 				return printConnectors(c, connectors)
 			}
-			connectors = slices.DeleteFunc(connectors, func(s admin.ConnectorStatus) bool { return s.Name != args[0] })
 			if len(connectors) == 0 {
 				return UnknownNameError(system, args[0])
 			}
@@ -46,12 +47,8 @@ With a NAME, it fails unless that connector and all its tables are working.` + o
 				return err
 			}
 			for _, s := range connectors {
-				if !s.IsWorking() && s.State != admin.ConnectorFinished {
-					return fmt.Errorf("the %s %s is not working", s.Kind, s.Name)
-				}
-				if n := s.OutdatedTables(); n > 0 {
-					return fmt.Errorf("the %s %s has %s, whose old rows have changed without records",
-						s.Kind, s.Name, humanize.Plural(int64(n), "outdated table"))
+				if s.Failure != "" {
+					return fmt.Errorf("the %s %s %s", s.Kind, s.Name, s.Failure)
 				}
 			}
 			return nil
@@ -74,7 +71,7 @@ func commandOf(system admin.ConnectorSystem) string {
 	return string(system)
 }
 
-func printConnectors(c *command.CLI, connectors []admin.ConnectorStatus) error {
+func printConnectors(c *command.CLI, connectors []admin.ConnectorDescription) error {
 	return c.PrintWithSuggestedCommands(connectors, func(w io.Writer) {
 		if len(connectors) == 0 {
 			fmt.Fprintln(w, "no connectors")
@@ -88,7 +85,7 @@ func printConnectors(c *command.CLI, connectors []admin.ConnectorStatus) error {
 	})
 }
 
-func writeConnector(w io.Writer, s admin.ConnectorStatus, now time.Time) {
+func writeConnector(w io.Writer, s admin.ConnectorDescription, now time.Time) {
 	age := max(now.Sub(s.Time), 0).Round(time.Second)
 	fields := []string{
 		"Connector", fmt.Sprintf("%s (%s)", s.Name, s.Kind),
@@ -99,6 +96,13 @@ func writeConnector(w io.Writer, s admin.ConnectorStatus, now time.Time) {
 	if s.Kind == admin.ConnectorSource {
 		fields = append(fields, "Position", command.OrDash(s.Position), "Retained WAL",
 			command.FormatOptionalBytes(s.RetainedWALBytes))
+	}
+	if s.Lag != nil {
+		fields = append(fields, "Lag", s.Phrase()+command.Printable(s.Remarks()))
+	}
+	if kept := s.RejectsKept; kept != nil {
+		count := admin.Lag{Records: kept.Records, IsLowerBound: kept.IsLowerBound}
+		fields = append(fields, "Rejects", count.Phrase()+" in "+s.Rejects)
 	}
 	if s.Expressions != "" {
 		fields = append(fields, "Expressions", s.Expressions, "Digest", s.ExpressionsDigest)

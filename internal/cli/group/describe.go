@@ -73,21 +73,8 @@ With --regex, each argument is a regular expression (RE2) that must match a whol
 	return cmd
 }
 
-// formatLag describes the records that are waiting for a group and those that it has lost.
+// formatLag describes the records that are waiting for a group, and why some are not counted.
 func formatLag(g admin.GroupDescription) string {
-	return formatWaiting(g) + formatDeletedUnread(g.DeletedUnread)
-}
-
-// formatDeletedUnread mentions the records that were deleted before the group consumed them.
-func formatDeletedUnread(records int64) string {
-	if records == 0 {
-		return ""
-	}
-	return "; " + humanize.Plural(records, "record") + " deleted unread"
-}
-
-// formatWaiting describes the total lag and mentions partitions whose lag is unknown.
-func formatWaiting(g admin.GroupDescription) string {
 	var unknown, beyond int64
 	for _, p := range g.Partitions {
 		if p.Lag == nil {
@@ -97,17 +84,15 @@ func formatWaiting(g admin.GroupDescription) string {
 			beyond++
 		}
 	}
+	text := g.Phrase()
 	switch {
 	case beyond > 0:
-		return "unknown, the offset is beyond the end in " + humanize.Plural(beyond, "partition") +
+		text += ", the offset is beyond the end in " + humanize.Plural(beyond, "partition") +
 			": records may be lost or corrupt; check the broker logs"
-	case unknown == 0:
-		return humanize.Plural(g.LagRecords, "record")
-	case unknown == int64(len(g.Partitions)):
-		return "unknown (no committed offsets or end offsets)"
+	case g.IsLowerBound:
+		text += ", with " + humanize.Plural(unknown, "partition") + " without a committed offset or a known end"
 	}
-	return humanize.Plural(g.LagRecords, "record") + ", not counting " + humanize.Plural(unknown, "partition") +
-		" without a committed offset or a known end"
+	return text + command.Printable(g.Remarks())
 }
 
 func formatLagTime(p admin.GroupPartition) string {

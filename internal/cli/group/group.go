@@ -35,8 +35,8 @@ func newGroupList(c *command.CLI) *cobra.Command {
 		Short: "List consumer groups and share groups with their lag",
 		Long: `List all groups, or those of the named ones that exist.
 
-LAG is the number of records that are waiting in the partitions for which the group has committed
-offsets. It is a dash if the group has none, or if a broker has not reported them.
+LAG is the number of records that are waiting. It is unknown, or at least a number, if the group has
+no offset in a partition with records, or if a broker has not reported them.
 
 With --regex, each argument is a regular expression (RE2) that must match a whole name.`,
 		Example: `  moldau group list
@@ -72,10 +72,9 @@ func writeGroupList(w io.Writer, groups []admin.MeasuredGroup) {
 	}
 	var rows [][]string
 	for _, g := range groups {
-		// Records that were deleted before the group read them are no lag, but are noted beside it.
-		lag := command.FormatOptional(g.LagRecords) + formatDeletedUnread(g.DeletedUnread)
-		if g.IsLowerBound {
-			lag = "at least " + lag
+		lag := g.Count() + g.Remarks()
+		if g.KnownRecords == nil && !g.IsUnknown() {
+			lag = "-"
 		}
 		rows = append(rows, []string{
 			g.Name, g.State, command.OrDash(g.Type), command.OrDash(g.ProtocolType), strconv.Itoa(int(g.Coordinator)),
@@ -89,6 +88,7 @@ func writeGroupList(w io.Writer, groups []admin.MeasuredGroup) {
 type groupDeleteOptions struct {
 	groups           command.Selection    // the arguments: names or, with --regex, patterns
 	yes              command.Confirmation // --yes, which skips the question before the deletion
+	breaking         command.Breaking
 	topics           []string
 	dryRun, ifExists bool
 }
@@ -101,6 +101,7 @@ func newGroupDelete(c *command.CLI) *cobra.Command {
 		Long: `Delete groups without members, or their committed offsets for specific topics.
 A queue with unfinished records or dead letters is not deleted. With --topic, a queue
 forgets which records of that topic are finished, and may deliver them again.
+The group of a pipe needs --allow-breaking, because the pipe would write everything again.
 
 With --regex, each argument is a regular expression (RE2) that must match a whole name.
 The command then lists the groups and asks before it deletes anything. A pattern leaves
@@ -121,6 +122,7 @@ out the groups of streams applications, queues and connectors, and says so.`,
 	cmd.Flags().BoolVar(&o.ifExists, "if-exists", false, "do not fail if a group does not exist, or none matches")
 	o.groups.AddFlag(cmd)
 	o.yes.AddFlag(cmd)
+	o.breaking.AddFlag(cmd)
 	return cmd
 }
 
@@ -177,7 +179,7 @@ func checkNamedGroups(
 		}
 	}
 	conflicts := ownership.FindGroupConflicts(ctx, cl.Admin, names, o.topics)
-	if err := c.CheckConflicts(conflicts, command.Breaking{}); err != nil || len(conflicts) == 0 || o.dryRun {
+	if err := c.CheckConflicts(conflicts, o.breaking); err != nil || len(conflicts) == 0 || o.dryRun {
 		return err
 	}
 	return c.AskBeforeDataLoss(ctx, o.yes, deleteGroupsAction(names), command.NoPreview)

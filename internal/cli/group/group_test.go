@@ -14,12 +14,13 @@ func TestFormatLagWithUncommittedPartitions(t *testing.T) {
 	known, unknown := admin.GroupPartition{Lag: &three}, admin.GroupPartition{}
 	for want, g := range map[string]admin.GroupDescription{
 		"0 records": {},
-		"3 records": {LagRecords: 3, Partitions: []admin.GroupPartition{known}},
-		"3 records, not counting 1 partition without a committed offset or a known end": {
-			LagRecords: 3,
+		"3 records": {Records: 3, Partitions: []admin.GroupPartition{known}},
+		"at least 3 records, with 1 partition without a committed offset or a known end": {
+			Lag:        admin.Lag{Records: 3, IsLowerBound: true},
 			Partitions: []admin.GroupPartition{known, unknown},
 		},
-		"unknown (no committed offsets or end offsets)": {
+		"unknown, with 2 partitions without a committed offset or a known end": {
+			Lag:        admin.UnknownLag(),
 			Partitions: []admin.GroupPartition{unknown, unknown},
 		},
 	} {

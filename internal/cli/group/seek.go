@@ -107,7 +107,7 @@ func seek(ctx context.Context, c *command.CLI, group string, o seekOptions) erro
 	if o.dryRun {
 		queue.CountRedriven(ctx, cl.Admin, group, list)
 	}
-	if warning := ownership.WarnOfSeek(ctx, cl.Admin, group); warning != "" {
+	if warning := ownership.WarnOfSeek(ctx, cl.Admin, group, list); warning != "" {
 		fmt.Fprintln(c.Stderr, "warning:", warning)
 	}
 	name := command.Printable(group)

@@ -43,7 +43,7 @@ deleted before the application consumed them.`,
 
 func writeStreamsLag(w io.Writer, l streamsadmin.Lag) {
 	longest := saturate.Seconds(l.LagSeconds).Round(time.Millisecond)
-	total := fmt.Sprintf("%s, %v%s", humanize.Plural(l.Lag, "record"), longest, formatDeletedUnread(l.DeletedUnread))
+	total := fmt.Sprintf("%s, %v%s", l.Phrase(), longest, command.Printable(l.Remarks()))
 	if l.Sorting > 0 {
 		total += fmt.Sprintf("; SortInputs holds another %s", humanize.Plural(l.Sorting, "record"))
 	}

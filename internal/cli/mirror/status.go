@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -13,6 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/cli/command"
+	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/mirroradmin"
 	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/mirrorctl"
 	"github.com/moldau/moldau/internal/proto/staterecord"
@@ -44,7 +45,7 @@ func newMirrorList(c *command.CLI) *cobra.Command {
 					command.Printable(r.SourceClusterID),
 					strconv.Itoa(len(r.Topics)),
 					strconv.Itoa(countInState(r, staterecord.Promoted)),
-					formatLag(humanize.Count(r.LagRecords), r.LagRecords, r.LagUnknown),
+					mirroradmin.TotalLag(r).Count(),
 					formatMirrorLag(r.LagSeconds),
 					strconv.Itoa(problems),
 				})
@@ -103,7 +104,7 @@ func writeMirrorStatus(c *command.CLI, w io.Writer, r mirrorctl.Report, showsAll
 	} else if r.LastSync.IsZero() {
 		schemas = "unknown"
 	}
-	records := formatLag(humanize.Plural(r.LagRecords, "record"), r.LagRecords, r.LagUnknown)
+	records := mirroradmin.TotalLag(r).Phrase()
 	command.WriteFields(w,
 		"mirror", r.Name,
 		"source", command.Printable(r.SourceClusterID),
@@ -117,19 +118,12 @@ func writeMirrorStatus(c *command.CLI, w io.Writer, r mirrorctl.Report, showsAll
 	var all []wire.MirrorPartitionStatus
 	for _, topic := range r.Topics {
 		all = append(all, topic.Partitions...)
-		state := string(topic.State)
-		lag, behind := "-", "-"
-		if topic.State != staterecord.Promoted && topic.Detached == "" {
-			lag = formatLag(humanize.Count(topic.LagRecords), topic.LagRecords, topic.LagUnknown)
+		count, behind := "-", "-"
+		if lag := mirroradmin.LagOf(topic); lag != nil {
+			count = lag.Count()
 			behind = formatMirrorLag(topic.LagSeconds)
 		}
-		if slices.ContainsFunc(topic.Partitions, func(p wire.MirrorPartitionStatus) bool { return p.Stopped != "" }) {
-			state = "stopped"
-		}
-		if topic.Detached != "" {
-			state = "detached"
-		}
-		rows = append(rows, []string{topic.Name, state, lag, behind})
+		rows = append(rows, []string{topic.Name, mirroradmin.StateOf(topic), count, behind})
 	}
 	fmt.Fprintln(w)
 	command.WriteTable(w, []string{"TOPIC", "STATE", "LAG", "BEHIND"}, rows)
@@ -141,17 +135,6 @@ func writeMirrorStatus(c *command.CLI, w io.Writer, r mirrorctl.Report, showsAll
 		writeMirrorPartitions(w, all)
 	}
 	WriteFindings(w, r)
-}
-
-// formatLag returns the text for a lag of some records, unless the lag may be larger than that.
-func formatLag(text string, records int64, isUnknown bool) string {
-	switch {
-	case !isUnknown:
-		return text
-	case records == 0:
-		return "unknown"
-	}
-	return "at least " + text
 }
 
 // formatSnapshot describes the mirror's snapshot: the offsets to which a failover returns so that
@@ -189,7 +172,7 @@ func writeMirrorPartitions(w io.Writer, partitions []wire.MirrorPartitionStatus)
 		// The end offset in the source is negative until it is known.
 		if p.SourceEnd >= 0 {
 			sourceEnd = fmt.Sprint(p.SourceEnd)
-			lag = formatLag(humanize.Count(p.LagRecords), p.LagRecords, p.Problem != "" || p.Stopped != "")
+			lag = admin.Lag{Records: p.LagRecords, IsLowerBound: p.Problem != "" || p.Stopped != ""}.Count()
 		}
 		rows = append(rows, []string{
 			p.Topic,

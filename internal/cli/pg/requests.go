@@ -28,7 +28,7 @@ func sendRequest(
 		return err
 	}
 	// The request consists of records in partition 0 of the topic that holds the source's position.
-	cl, err := c.Connect(ctx, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	cl, err := c.Connect(ctx, c.TrackChanges(), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	if err != nil {
 		return err
 	}

@@ -40,10 +40,10 @@ With a FILE, show only its workers, and fail unless all of them are working.`,
 
 func listReports(
 	ctx context.Context, c *command.CLI, cl *admin.Client, systems []admin.ConnectorSystem,
-) ([]admin.ConnectorStatus, error) {
-	all := []admin.ConnectorStatus{}
+) ([]admin.ConnectorDescription, error) {
+	all := []admin.ConnectorDescription{}
 	for _, system := range systems {
-		reports, err := cl.ListConnectors(ctx, system, c.Now())
+		reports, err := cl.DescribeConnectors(ctx, system, "" /* name */, c.Now())
 		if err != nil {
 			return all, err
 		}
@@ -63,16 +63,17 @@ func (f *File) showStatus(ctx context.Context, c *command.CLI, cl *admin.Client)
 	if err != nil {
 		return err
 	}
-	var own []admin.ConnectorStatus
+	var own []admin.ConnectorDescription
 	var failing []string
 	for _, w := range f.workers {
-		s := admin.ConnectorStatus{Kind: w.needs.Kind, Name: w.Name, State: admin.ConnectorDown}
-		isOwn := func(other admin.ConnectorStatus) bool { return other.Kind == s.Kind && other.Name == s.Name }
+		silent := admin.ConnectorStatus{Kind: w.needs.Kind, Name: w.Name, State: admin.ConnectorDown}
+		s := silent.Describe(w.needs.System)
+		isOwn := func(other admin.ConnectorDescription) bool { return other.Kind == s.Kind && other.Name == s.Name }
 		if i := slices.IndexFunc(all, isOwn); i >= 0 {
 			s = all[i]
 		}
 		own = append(own, s)
-		if !s.IsWorking() && s.State != admin.ConnectorFinished {
+		if s.Failure != "" {
 			failing = append(failing, fmt.Sprintf("%s %s", s.Kind, s.Name))
 		}
 	}
@@ -82,7 +83,7 @@ func (f *File) showStatus(ctx context.Context, c *command.CLI, cl *admin.Client)
 	return fmt.Errorf("not working: %s", strings.Join(failing, ", "))
 }
 
-func printStatus(c *command.CLI, workers []admin.ConnectorStatus) error {
+func printStatus(c *command.CLI, workers []admin.ConnectorDescription) error {
 	return c.PrintWithSuggestedCommands(workers, func(w io.Writer) {
 		var rows [][]string
 		var notes []string
@@ -91,7 +92,10 @@ func printStatus(c *command.CLI, workers []admin.ConnectorStatus) error {
 			for _, t := range s.Tables {
 				written += t.Rows
 			}
-			copies, lag := command.FormatOptional(s.Copies), command.FormatOptional(s.Lag())
+			copies, lag := command.FormatOptional(s.Copies), "-"
+			if s.Lag != nil {
+				lag = s.Count() + s.Remarks()
+			}
 			rows = append(rows, []string{string(s.Kind), s.Name, string(s.State), copies, humanize.Count(written), lag})
 			notes = append(notes, notesOf(s)...)
 		}
@@ -102,7 +106,7 @@ func printStatus(c *command.CLI, workers []admin.ConnectorStatus) error {
 	})
 }
 
-func notesOf(s admin.ConnectorStatus) (notes []string) {
+func notesOf(s admin.ConnectorDescription) (notes []string) {
 	texts := append([]string{s.Error, s.Hint}, s.Warnings...)
 	for _, t := range s.Tables {
 		texts = append(texts, t.Error, t.Warning)

@@ -123,6 +123,9 @@ func writeQueue(w io.Writer, q queue.Description) {
 		"dead", formatDead(q.Dead),
 		"expired unread", formatTotal(q, q.ExpiredUnread),
 		"oldest", formatOldest(q.OldestSeconds))
+	for _, id := range q.BlockedBy {
+		fmt.Fprintf(w, "\nrecords are delayed by an open transaction of %s\n", command.Printable(id))
+	}
 	if q.Advice != "" {
 		fmt.Fprintf(w, "\n%s\n", q.Advice)
 	}

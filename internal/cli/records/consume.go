@@ -239,16 +239,11 @@ func (co *directConsumer) start(ctx context.Context, from admin.Position, until 
 	if err != nil {
 		return err
 	}
-	if co.next, err = co.client.Admin.ResolvePosition(ctx, from, partitions, bounds); err != nil {
+	if co.next, err = co.client.Admin.ResolveStart(ctx, from, partitions, bounds, co.isolation); err != nil {
 		return err
 	}
 	if err := bounds.CheckInRange(co.next, "select a partition with --partition, or use --from start"); err != nil {
 		return err
-	}
-	if from.Kind == admin.PositionEnd && from.N > 0 { // such as --from -10
-		if err := co.seekToLastRecords(ctx, from.N, bounds); err != nil {
-			return err
-		}
 	}
 	if until != nil {
 		if until.Kind == admin.PositionTime { // co.times ends a partition earlier
@@ -283,39 +278,6 @@ func (co *directConsumer) startFetching() {
 	}
 	co.client.AddConsumePartitions(starts.ToConsumeOffsets())
 	co.reviseSearch()
-}
-
-// seekToLastRecords moves the start offset of each partition back until n records remain before the
-// end. Subtracting n is not enough: transaction markers, aborted records and compaction leave
-// offsets without a visible record, and a transactional topic always ends with a marker.
-func (co *directConsumer) seekToLastRecords(ctx context.Context, n int64, bounds admin.OffsetBounds) error {
-	metadata, err := co.client.Admin.TopicDetails(ctx, co.topics...)
-	if err != nil {
-		return err
-	}
-	starts := co.next.ToSortedList("" /* group */)
-	err = admin.ReadConcurrently(len(starts), func(i int) error {
-		s := &starts[i]
-		start, end := bounds.Start[s.Topic][s.Partition], bounds.End[s.Topic][s.Partition]
-		// Search ever larger ranges before the end, until one has n visible records.
-		for span := end - s.Offset; s.Offset > start; span *= 4 {
-			s.Offset = max(end-span, start)
-			r := admin.OffsetRange{Start: s.Offset, End: end}
-			visible, err := co.client.Admin.VisibleOffsets(ctx, metadata, s.Topic, s.Partition, r, co.isolation)
-			if err != nil {
-				return err
-			}
-			if surplus := int64(len(visible)) - n; surplus >= 0 {
-				s.Offset = visible[surplus]
-				break
-			}
-		}
-		return nil
-	})
-	for _, s := range starts {
-		co.next.Set(s.Topic, s.Partition, s.Offset)
-	}
-	return err
 }
 
 // run prints records until it reaches --until or --max, an error occurs, or ctx is done.
@@ -427,7 +389,7 @@ func (co *directConsumer) printPartition(topic string, partition int32, records 
 		if r.Attrs.IsControl() {
 			continue
 		}
-		if co.times.contains(r.Timestamp.UnixMilli()) {
+		if co.times.Contains(r.Timestamp.UnixMilli()) {
 			if err := co.print(r); err != nil {
 				return err
 			}

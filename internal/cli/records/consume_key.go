@@ -261,7 +261,7 @@ func (co *directConsumer) findLast(ctx context.Context, partition int32, since m
 			if err != nil {
 				abort(command.WithLocation(fmt.Sprintf("record %d of partition %d", r.Offset, partition), err))
 			}
-			if !matches || !co.times.contains(int64(r.Timestamp)) {
+			if !matches || !co.times.Contains(int64(r.Timestamp)) {
 				return nil, r.Timestamp < since
 			}
 			return &keyRecord{partition, int64(r.Offset), r.Timestamp}, true

@@ -11,20 +11,12 @@ import (
 	"github.com/moldau/moldau/internal/client/admin"
 )
 
-// Timestamps need not grow with the offsets. No record of a range precedes the offset that a lookup of its
-// start returns, but one may follow any later record. A partition is therefore read until rangeEndRecords
-// in a row are rangeMargin past the range.
-const (
-	rangeMargin     = 10 * time.Minute
-	rangeEndRecords = 1000
-)
-
 const timeRangeHelp = `Times select records by their timestamps, also if those are out of order. A partition
 is read until 1,000 records in a row are ten minutes past --until.`
 
 // timeRange selects the records from --from to --until, where those are times.
 type timeRange struct {
-	start, end int64 // Unix milliseconds
+	admin.TimeRange
 	partitions map[topicPartition]*timeOrder
 }
 
@@ -42,28 +34,18 @@ type timeOrder struct {
 	pastEnd  int   // the latest records that are past the margin
 }
 
-// newTimeRange returns a range that contains every record unless a position is a time. until may be nil.
 func newTimeRange(from admin.Position, until *admin.Position) timeRange {
-	r := timeRange{start: math.MinInt64, end: math.MaxInt64, partitions: map[topicPartition]*timeOrder{}}
-	if from.Kind == admin.PositionTime {
-		r.start = from.N
-	}
-	if until != nil && until.Kind == admin.PositionTime {
-		r.end = until.N
-	}
-	return r
+	return timeRange{TimeRange: admin.NewTimeRange(from, until), partitions: map[topicPartition]*timeOrder{}}
 }
-
-func (r *timeRange) contains(millis int64) bool { return r.start <= millis && millis < r.end }
 
 // order returns nil if the range has no end.
 func (r *timeRange) order(topic string, partition int32) *timeOrder {
-	if r.end == math.MaxInt64 {
+	if r.End == math.MaxInt64 {
 		return nil
 	}
 	key := topicPartition{topic, partition}
 	if r.partitions[key] == nil {
-		r.partitions[key] = &timeOrder{end: r.end}
+		r.partitions[key] = &timeOrder{end: r.End}
 	}
 	return r.partitions[key]
 }
@@ -78,13 +60,13 @@ func (o *timeOrder) observe(r *kgo.Record) {
 	o.lateness = max(o.lateness, o.reached-millis)
 	o.previous = millis
 	o.pastEnd++
-	if millis-rangeMargin.Milliseconds() < o.end {
+	if millis-admin.RangeMargin.Milliseconds() < o.end {
 		o.pastEnd = 0
 	}
 }
 
 // hasEnded reports whether the partition needs no more reading. o may be nil.
-func (o *timeOrder) hasEnded() bool { return o != nil && o.pastEnd >= rangeEndRecords }
+func (o *timeOrder) hasEnded() bool { return o != nil && o.pastEnd >= admin.RangeEndRecords }
 
 // warnOfDisorder says if a partition was left although its records were nearly as late as the margin.
 func (r *timeRange) warnOfDisorder(w io.Writer) {
@@ -94,9 +76,9 @@ func (r *timeRange) warnOfDisorder(w io.Writer) {
 			lateness = max(lateness, time.Duration(o.lateness)*time.Millisecond)
 		}
 	}
-	if lateness >= rangeMargin/2 {
+	if lateness >= admin.RangeMargin/2 {
 		fmt.Fprintf(w, "moldau: timestamps are up to %v out of order, so records of the range may follow where the "+
 			"command has stopped\n  hint: to find all, use --until end --filter '.timestamp < %d'\n",
-			lateness.Round(time.Second), r.end)
+			lateness.Round(time.Second), r.End)
 	}
 }

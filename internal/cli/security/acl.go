@@ -55,11 +55,16 @@ can only be allowed something. The flag --group, in contrast, names a consumer g
 				return err
 			}
 			defer cl.Close()
-			if err := cl.Admin.CreateACLs(cmd.Context(), acls); err != nil {
+			created, err := cl.Admin.CreateACLs(cmd.Context(), acls)
+			if err != nil {
 				return err
 			}
 			warnOfIgnoredGroups(cmd.Context(), c, cl.Admin, acls)
-			return printACLs(c, acls, "created "+humanize.Plural(int64(len(acls)), "ACL"))
+			summary := "created " + humanize.Plural(int64(created), "ACL")
+			if created < len(acls) {
+				summary += fmt.Sprintf("; %d existed already", len(acls)-created)
+			}
+			return printACLs(c, acls, summary)
 		},
 	}
 	f.register(cmd, "IP address or CIDR range of the clients; repeatable (default: every host)")

@@ -54,10 +54,10 @@ func (cl *Client) CopyAccess(ctx context.Context, source *Client, isDryRun bool)
 	}
 	// The denials come first, so that an interruption leaves nobody with more rights than in the source.
 	denials := slices.DeleteFunc(slices.Clone(acls), func(a access.ACL) bool { return a.Permission != access.Deny })
-	if err := cl.copyACLs(ctx, denials); err != nil {
+	if err := cl.CopyACLs(ctx, denials); err != nil {
 		return result, err
 	}
-	if err := cl.copyACLs(ctx, acls); err != nil {
+	if err := cl.CopyACLs(ctx, acls); err != nil {
 		return result, err
 	}
 	for _, q := range result.Quotas {

@@ -74,19 +74,33 @@ func (cl *Client) ListACLs(ctx context.Context) ([]access.ACL, error) {
 // aclsPerRequest is the number of ACLs that a controller changes in one request.
 const aclsPerRequest = 10_000
 
-// CreateACLs creates ACLs, or none if CheckACL rejects one. One that exists is not an error. After
+// CreateACLs creates ACLs, or none if CheckACL rejects one. It returns how many of them did not exist. After
 // another error, some may have been created.
-func (cl *Client) CreateACLs(ctx context.Context, acls []access.ACL) error {
+func (cl *Client) CreateACLs(ctx context.Context, acls []access.ACL) (created int, err error) {
 	for _, a := range acls {
 		if err := CheckACL(a); err != nil {
-			return err
+			return 0, err
 		}
 	}
-	return cl.copyACLs(ctx, acls)
+	existing, err := cl.ListACLs(ctx)
+	if err != nil && !errors.Is(err, kerr.ClusterAuthorizationFailed) { // a DENY may cover only DESCRIBE
+		return 0, err
+	}
+	for _, a := range slices.Compact(slices.SortedFunc(slices.Values(acls), access.Compare)) {
+		if _, exists := slices.BinarySearchFunc(existing, a, access.Compare); exists {
+			continue
+		}
+		if err := CheckNewACL(a); err != nil {
+			return 0, err
+		}
+		created++
+	}
+	// The list may be behind a deletion, so the request has them all.
+	return created, cl.CopyACLs(ctx, acls)
 }
 
-// copyACLs creates ACLs as they are, even those that have no effect.
-func (cl *Client) copyACLs(ctx context.Context, acls []access.ACL) error {
+// CopyACLs creates ACLs as they are, even those that have no effect.
+func (cl *Client) CopyACLs(ctx context.Context, acls []access.ACL) error {
 	for chunk := range slices.Chunk(acls, aclsPerRequest) {
 		req := kmsg.NewPtrCreateACLsRequest()
 		for _, a := range chunk {
@@ -162,12 +176,6 @@ func aclError(code int16, message *string) error {
 		return &Error{
 			Message: "the cluster does not enforce ACLs",
 			Hint:    "set authorizer.class.name=" + config.StandardAuthorizer + " and super.users on every node",
-			Err:     err,
-		}
-	case errors.Is(err, kerr.RequestTimedOut):
-		return &Error{
-			Message: "the change of the ACLs timed out; the outcome is unknown",
-			Hint:    "check the result with: moldau acl list",
 			Err:     err,
 		}
 	case errors.Is(err, kerr.InvalidRequest) && message != nil: // the code's description blames the client library

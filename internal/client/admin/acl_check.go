@@ -28,6 +28,24 @@ func CheckACL(a access.ACL) error {
 	return cmp.Or(CheckPrincipal(a.Principal), CheckHost(a.Host), CheckResourceName(a))
 }
 
+// CheckNewACL rejects an ACL with a name that is most likely a list or a pattern, and so would match nobody. Such a
+// name is possible, so an ACL that exists already is not checked.
+func CheckNewACL(a access.ACL) error {
+	_, name, _ := strings.Cut(a.Principal, ":")
+	isDistinguished := strings.Contains(name, "=") // such as CN=*.example.com,O=Shop
+	switch {
+	case !isDistinguished && strings.Contains(name, ","):
+		return &Error{Message: fmt.Sprintf("%q would be the name of one principal; create an ACL for each", name)}
+	case !isDistinguished && name != access.Wildcard && strings.HasSuffix(name, "*"):
+		const rule = `would match only a literal *; name each principal, or write "*" for all`
+		return &Error{Message: fmt.Sprintf("%q %s", name, rule)}
+	case strings.Contains(a.Name, ","):
+		const format = "%q would be the name of one %s; create an ACL for each"
+		return &Error{Message: fmt.Sprintf(format, a.Name, a.Resource)}
+	}
+	return nil
+}
+
 // CheckPrincipal rejects a principal that no client can have.
 func CheckPrincipal(principal string) error {
 	switch kind, name, _ := strings.Cut(principal, ":"); {

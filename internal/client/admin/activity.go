@@ -1,7 +1,10 @@
 package admin
 
 import (
+	"cmp"
 	"context"
+	"maps"
+	"slices"
 	"sync"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -9,48 +12,61 @@ import (
 
 // Activity holds the offsets and sizes of all partitions and groups that the client may describe.
 // The difference between two of them is the traffic in between. What a broker did not report is
-// missing. The type Offsets holds any int64 by topic and partition, also a size or a lag.
+// missing. The type Offsets holds any int64 by topic and partition, also a size.
 type Activity struct {
-	Topics       kadm.TopicDetails
-	OffsetBounds                    // Start and End: the log start and end offsets, by topic and partition
-	RecordsEnd   Offsets            // End without the transaction markers at the end
-	Sizes        map[int32]Offsets  // bytes of each replica, by broker
-	Remote       Offsets            // bytes in tiered storage; only ReadUsage sets it
-	Committed    map[string]Offsets // by group; nil if the groups cannot be listed
-	// ShareLags holds the lag of each share group, whose start offsets are in Committed.
-	ShareLags map[string]Offsets
-	// LacksGroups is set if Committed is known to omit groups, so that totals would be too low.
+	Topics kadm.TopicDetails
+	LogOffsets
+	Sizes  map[int32]Offsets   // bytes of each replica, by broker
+	Remote Offsets             // bytes in tiered storage; only ReadUsage sets it
+	Groups map[string]Progress // nil if the groups cannot be listed
+	// assigned has, by group, the topics of which a member has a partition.
+	assigned map[string][]string
+	// LacksGroups is set if Groups is known to omit some, so that totals would be too low.
 	LacksGroups bool
 }
 
 // ReadActivity returns the current Activity, with Sizes only if withSizes is set. They need DESCRIBE on
-// the cluster. It fails only if there is no metadata.
+// the cluster. It fails only if there is no metadata. A silent broker delays each step by a few seconds.
 func (cl *Client) ReadActivity(ctx context.Context, withSizes bool) (a Activity, err error) {
 	if a.Topics, err = cl.TopicDetails(ctx); err != nil {
 		return a, err
 	}
-
-	withLeader := ledPartitions(a.Topics) // the partitions that have a leader
 	var wg sync.WaitGroup
 	if withSizes {
 		wg.Go(func() { a.Sizes = cl.allReplicaSizes(ctx) })
 	}
-	// The start offsets come first, or records that are deleted once committed would seem unread.
-	a.Start, _ = cl.ListOffsets(ctx, withLeader, TimestampEarliest, ReadUncommitted)
-	wg.Go(func() {
-		groups, err := cl.ListGroups(ctx, nil /* states */, nil /* types */)
+	var groups []GroupSummary
+	var listing sync.WaitGroup
+	listing.Go(func() { groups, err = cl.ListGroups(ctx, nil /* states */, nil /* types */) })
+	a.LogOffsets = cl.ReadLogOffsets(ctx, ledPartitions(a.Topics), func() {
+		listing.Wait()
 		a.LacksGroups = err != nil
 		if IsUsableList(err) {
-			a.Committed, a.ShareLags = cl.allCommittedOffsets(ctx, groups)
+			wg.Go(func() { a.assigned = cl.allAssignedTopics(ctx, groups) })
+			a.Groups = cl.allProgress(ctx, groups)
 		}
 	})
-	wg.Go(func() { a.RecordsEnd, _ = cl.ListOffsets(ctx, withLeader, timestampRecordsEnd, ReadUncommitted) })
-	a.End, _ = cl.ListOffsets(ctx, withLeader, TimestampLatest, ReadUncommitted)
 	wg.Wait()
 	return a, nil
 }
 
+// SilentLeaders returns the brokers that have reported none of the end offsets that they were asked for.
+func (a Activity) SilentLeaders() (silent []int32) {
+	hasReported := map[int32]bool{}
+	a.Topics.EachPartition(func(p kadm.PartitionDetail) {
+		hasReported[p.Leader] = hasReported[p.Leader] || a.End.Lookup(p.Topic, p.Partition) != nil
+	})
+	for _, leader := range slices.Sorted(maps.Keys(hasReported)) {
+		if leader >= 0 && !hasReported[leader] {
+			silent = append(silent, leader)
+		}
+	}
+	return silent
+}
+
 func (cl *Client) allReplicaSizes(ctx context.Context) map[int32]Offsets {
+	ctx, end := cl.LimitDetail(ctx, "sizes")
+	defer end()
 	sizes := map[int32]Offsets{}
 	brokers, _ := cl.Kadm.DescribeAllLogDirs(ctx, nil) // partial results are acceptable
 	for id, dirs := range brokers {
@@ -66,11 +82,9 @@ func (cl *Client) allReplicaSizes(ctx context.Context) map[int32]Offsets {
 	return sizes
 }
 
-func (cl *Client) allCommittedOffsets(
-	ctx context.Context, groups []GroupSummary,
-) (committed, shareLags map[string]Offsets) {
-	committed = map[string]Offsets{}
-	shareLags = map[string]Offsets{}
+func (cl *Client) allProgress(ctx context.Context, groups []GroupSummary) map[string]Progress {
+	ctx, end := cl.LimitDetail(ctx, "offsets")
+	defer end()
 	var names, shareNames []string
 	for _, g := range groups {
 		if g.Type == ShareGroupType {
@@ -87,60 +101,73 @@ func (cl *Client) allCommittedOffsets(
 	}
 	fetched := cl.Kadm.FetchManyOffsets(ctx, names...)
 	wg.Wait()
+	all := map[string]Progress{}
 	for name, g := range shareGroups {
 		if progress, err := newShareProgress(name, g.Offsets); err == nil && g.Err == nil {
-			committed[name] = progress.starts
-			shareLags[name] = progress.lags
+			all[name] = progress
 		}
 	}
 	for name, r := range fetched {
-		if r.Err != nil {
-			continue
+		if r.Err == nil {
+			all[name] = newProgress(r.Fetched)
 		}
-		committed[name] = Offsets{}
-		r.Fetched.Each(func(o kadm.OffsetResponse) {
-			if o.Err == nil && o.At >= 0 {
-				committed[name].Set(o.Topic, o.Partition, o.At)
-			}
-		})
 	}
-	return committed, shareLags
+	return all
 }
 
-// Lag returns the numbers of records that are waiting for a group, and that were deleted before it
-// read them, in the partitions for which it has committed offsets. It reports false if the lag of one
-// of them is unknown.
-func (a Activity) Lag(group string) (waiting, deletedUnread int64, ok bool) {
-	committed, ok := a.Committed[group]
-	for topic, partitions := range committed {
-		for p, offset := range partitions {
-			if end := a.End.Lookup(topic, p); end != nil {
-				recordsEnd := LagEnd(*end, a.RecordsEnd.Lookup(topic, p))
-				records, deleted := splitLag(offset, a.Start.Lookup(topic, p), recordsEnd)
-				if lag := a.ShareLags[group].Lookup(topic, p); lag != nil {
-					records = min(records, *lag) // without the finished records after the start offset
-				}
-				waiting += records
-				deletedUnread += deleted
-			} else if _, exists := a.Topics[topic].Partitions[p]; exists {
-				ok = false
-			}
+// allAssignedTopics omits share groups, which have an offset in each assigned partition.
+func (cl *Client) allAssignedTopics(ctx context.Context, groups []GroupSummary) map[string][]string {
+	ctx, end := cl.LimitDetail(ctx, "assignments")
+	defer end()
+	active := map[string][]string{} // by type
+	for _, g := range groups {
+		if g.State != "Empty" {
+			kind := cmp.Or(g.Type, "classic")
+			active[kind] = append(active[kind], g.Name)
 		}
 	}
-	return waiting, deletedUnread, ok
+	topics := map[string][]string{}
+	// An error leaves out the groups of one coordinator. An empty list would ask for all.
+	if names := active["classic"]; names != nil {
+		described, _ := cl.Kadm.DescribeGroups(ctx, names...)
+		for name, g := range described {
+			topics[name] = g.AssignedPartitions().Topics()
+		}
+	}
+	if names := active["consumer"]; names != nil {
+		described, _ := cl.Kadm.DescribeConsumerGroups(ctx, names...)
+		for name, g := range described {
+			topics[name] = g.AssignedPartitions().Topics()
+		}
+	}
+	for _, name := range active[StreamsGroupType] {
+		_, assigned, _ := cl.describeStreamsMembers(ctx, name)
+		topics[name] = slices.Collect(maps.Keys(assigned))
+	}
+	return topics
 }
 
-// LacksCommits reports whether a topic of a group has records in a partition without a committed offset.
-// Its Lag is then a lower bound.
-func (a Activity) LacksCommits(group string) bool {
-	for topic, committed := range a.Committed[group] {
-		for p := range a.Topics[topic].Partitions {
-			_, isCommitted := committed[p]
-			end := a.End.Lookup(topic, p)
-			if !isCommitted && (end == nil || LagEnd(*end, a.RecordsEnd.Lookup(topic, p)) > a.Start[topic][p]) {
-				return true
-			}
-		}
+// TopicsOf returns the topics in which a group has an offset or an assigned partition.
+func (a Activity) TopicsOf(group string) []string {
+	topics := slices.AppendSeq(slices.Clone(a.assigned[group]), maps.Keys(a.Groups[group].Next))
+	slices.Sort(topics)
+	return slices.Compact(topics)
+}
+
+// Lag returns the lag of a group in some of its topics. startsAtOldest is that of Progress.
+func (a Activity) Lag(group string, topics []string, startsAtOldest bool) (lag Lag) {
+	progress, isKnown := a.Groups[group]
+	if !isKnown {
+		return UnknownLag()
 	}
-	return false
+	progress.StartsAtOldest = startsAtOldest
+	for _, topic := range topics {
+		lag.Add(a.MeasureTopic(progress, topic, a.Topics[topic].Partitions.Numbers()))
+	}
+	return lag
+}
+
+// GroupLag returns the lag of a group in all its topics.
+func (a Activity) GroupLag(group string) Lag {
+	return a.Lag(group, a.TopicsOf(group), false /* startsAtOldest */)
 }

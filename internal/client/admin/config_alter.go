@@ -4,8 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strconv"
+	"strings"
 
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/sasl"
 
 	"github.com/moldau/moldau/internal/config"
 	"github.com/moldau/moldau/internal/kit/units"
@@ -37,6 +42,35 @@ func ParseConfigValue(key, text string) (string, error) {
 		return "", &Error{Message: fmt.Sprintf("%s: %v", key, err)}
 	}
 	return value, nil
+}
+
+// ParseQuantity is ParseConfigValue for a field whose label, unlike the key, does not say what a plain number counts.
+func ParseQuantity(label, key, text string) (string, error) {
+	if n, err := strconv.ParseFloat(strings.TrimSpace(text), 64); err == nil && n > 0 {
+		example := "GiB"
+		if units.KindOf(key) == units.Milliseconds {
+			example = "h"
+		}
+		return "", &Error{Message: fmt.Sprintf("the %s needs a unit, such as %v%s", label, n, example)}
+	}
+	return ParseConfigValue(key, text)
+}
+
+// FindLockout returns a warning if one of the changes of a broker's configs turns off the mechanism with which this
+// client has logged in.
+func (cl *Client) FindLockout(changes []ConfigChange) (warnings []string) {
+	mechanisms, _ := cl.Kafka.OptValue(kgo.SASL).([]sasl.Mechanism) // none without a login
+	for _, change := range changes {
+		if len(mechanisms) == 0 || !strings.HasSuffix(change.Key, "sasl.enabled.mechanisms") {
+			continue
+		}
+		own := mechanisms[0].Name()
+		isListed := slices.Contains(strings.Split(strings.ReplaceAll(change.Value, " ", ""), ","), own)
+		if (change.Op == ConfigSet && !isListed) || (change.Op == ConfigSubtract && isListed) {
+			warnings = append(warnings, fmt.Sprintf("without %s in %s, nobody can log in as you have", own, change.Key))
+		}
+	}
+	return warnings
 }
 
 // AlterConfigs applies the same changes to each named resource, atomically for each. The broker with

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/connectorname"
 )
 
@@ -87,6 +88,9 @@ type ConnectorStatus struct {
 
 	// Outputs are the topics of this cluster that a pipe is known to write.
 	Outputs []string `json:"outputs,omitempty"`
+	// Rejects is the topic for a pipe's failed records, and FailedRecord the one at which it has stopped.
+	Rejects      string       `json:"rejects,omitempty"`
+	FailedRecord *RecordPlace `json:"failedRecord,omitempty"`
 
 	Position         string           `json:"position,omitempty"`         // a source's committed LSN
 	RetainedWALBytes *int64           `json:"retainedWalBytes,omitempty"` // by a source's slot
@@ -98,6 +102,13 @@ type ConnectorStatus struct {
 	// Revisions has the hash of the whole expressions of each copy. It is not in the status topic, whose readers
 	// could use it to guess their strings, but at the end of the client IDs in the group of the copies.
 	Revisions []string `json:"-"`
+}
+
+// RecordPlace says where a record is.
+type RecordPlace struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Offset    int64  `json:"offset"`
 }
 
 // ConnectorTable is the status of one table and its topic.
@@ -136,19 +147,16 @@ func (s ConnectorStatus) IsWorking() bool {
 	return (s.State == ConnectorRunning || s.State == ConnectorCopying) && s.StoppedTables() == 0
 }
 
-// Lag returns the sum of the tables' lags, or nil if one is unknown or there is none.
-func (s ConnectorStatus) Lag() *int64 {
-	var sum int64
-	for _, table := range s.Tables {
-		if table.Lag == nil {
-			return nil
-		}
-		sum += *table.Lag
+// Failure completes a sentence that begins with the connector, and is empty if that does all that is asked of it.
+// Status commands fail for it, and no page shows the connector as well.
+func (s ConnectorStatus) Failure() string {
+	if !s.IsWorking() && s.State != ConnectorFinished {
+		return "is not working"
 	}
-	if len(s.Tables) == 0 {
-		return nil
+	if n := s.OutdatedTables(); n > 0 {
+		return "has " + humanize.Plural(int64(n), "outdated table") + ", whose old rows have changed without records"
 	}
-	return &sum
+	return ""
 }
 
 // StoppedTables returns the number of tables that an error has stopped.
@@ -192,7 +200,8 @@ func (cl *Client) ListConnectors(
 	for i := range connectors {
 		s := &connectors[i]
 		hasEnded := s.State == ConnectorStopped || s.State == ConnectorFinished
-		if !hasEnded && now.Sub(s.Time) > connectorSilenceMax {
+		hasNoCopy := copies[i] != nil && len(copies[i]) == 0 // a process reports only while it is a member
+		if !hasEnded && (hasNoCopy || now.Sub(s.Time) > connectorSilenceMax) {
 			s.State = ConnectorDown
 		}
 		s.setCopies(copies[i])
@@ -209,7 +218,7 @@ func (s *ConnectorStatus) forgetOldFigures() {
 	}
 	for i := range s.Tables {
 		t := &s.Tables[i]
-		if hasExited {
+		if hasExited || s.State == ConnectorRetrying {
 			t.Lag = nil
 			t.SecondsLeft = 0
 		}

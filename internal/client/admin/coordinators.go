@@ -97,22 +97,29 @@ func askCoordinatorsOnce[T any](
 // ListTransactions returns the transactional IDs in the given states, or all if there are none. The
 // result may come with ErrIncompleteList.
 func (cl *Client) ListTransactions(ctx context.Context, states []string) (kadm.ListedTransactions, error) {
-	return cl.listTransactions(ctx, states, nil /* producers */)
+	return cl.listTransactions(ctx, txnFilter{states: states})
 }
 
 // ListTransactionsOf is like ListTransactions for the transactional IDs that have one of the producer IDs.
 func (cl *Client) ListTransactionsOf(ctx context.Context, producers []int64) (kadm.ListedTransactions, error) {
-	return cl.listTransactions(ctx, nil /* states */, producers)
+	return cl.listTransactions(ctx, txnFilter{producers: producers})
 }
 
-// listTransactions also filters by producer ID, unless producers is empty.
-func (cl *Client) listTransactions(
-	ctx context.Context, states []string, producers []int64,
-) (kadm.ListedTransactions, error) {
+// txnFilter selects transactional IDs. A zero field selects all.
+type txnFilter struct {
+	states    []string
+	producers []int64
+	olderThan time.Duration // by the coordinator's clock (KIP-994)
+}
+
+func (cl *Client) listTransactions(ctx context.Context, filter txnFilter) (kadm.ListedTransactions, error) {
 	ask := func(ctx context.Context, broker *kgo.Broker, id int32) (list []kadm.ListedTransaction, err error) {
 		req := kmsg.NewPtrListTransactionsRequest()
-		req.StateFilters = states
-		req.ProducerIDFilters = producers
+		req.StateFilters = filter.states
+		req.ProducerIDFilters = filter.producers
+		if filter.olderThan > 0 {
+			req.DurationFilterMillis = filter.olderThan.Milliseconds()
+		}
 		resp, err := req.RequestWith(ctx, broker)
 		if err != nil {
 			return nil, err

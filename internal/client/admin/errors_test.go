@@ -52,7 +52,7 @@ func TestTranslateWithoutATopic(t *testing.T) {
 			t.Errorf("%v: %q", code, text)
 		}
 	}
-	const want = "request timed out; the outcome is unknown (REQUEST_TIMED_OUT)"
+	const want = "request timed out (REQUEST_TIMED_OUT)"
 	if got := Translate(kerr.RequestTimedOut).Error(); got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}

@@ -38,30 +38,6 @@ func (cl *Client) NextRecordOffset(
 	return next, false, err
 }
 
-// VisibleOffsets returns the offsets in r that have a record visible at the isolation level. It first asks the
-// leader that metadata names.
-func (cl *Client) VisibleOffsets(
-	ctx context.Context, metadata kadm.TopicDetails, topic string, partition int32, r OffsetRange, isolation int8,
-) ([]int64, error) {
-	var visible []int64
-	for at := r.Start; at < r.End; {
-		records, next, err := cl.awaitRecords(ctx, metadata, topic, partition, at, isolation)
-		if err != nil {
-			return visible, err
-		}
-		if next <= at {
-			break // compaction has removed the rest
-		}
-		for _, found := range records {
-			if found.Offset < r.End {
-				visible = append(visible, found.Offset)
-			}
-		}
-		at = next
-	}
-	return visible, nil
-}
-
 // FetchBatches returns at least one whole batch of a partition, from the one that contains offset at on,
 // including markers and aborted batches. at must be below the high watermark.
 func (cl *Client) FetchBatches(

@@ -21,9 +21,14 @@ func Call[Q, R any](ctx context.Context, to kmsg.Requestor, op adminop.Op[Q, R],
 		return result, &Error{Message: err.Error(), Err: errors.Join(err, kerr.UnsupportedVersion)}
 	}
 	if refusal, ok := errors.AsType[*adminop.Error](err); ok && refusal.Code != errcode.None {
-		return result, TranslateError(kerr.ErrorForCode(int16(refusal.Code)), topic, refusal.Message)
+		err = TranslateError(kerr.ErrorForCode(int16(refusal.Code)), topic, refusal.Message)
 	}
-	return result, TranslateFor(err, topic)
+	_, wasNotSent := errors.AsType[*dialError](err)
+	err = TranslateFor(err, topic)
+	if op.IsRead || wasNotSent {
+		return result, err
+	}
+	return result, DoubtIfUnanswered(err)
 }
 
 const noTopic = ""

@@ -241,8 +241,14 @@ func (cl *Client) ReadCommittedRecords(
 func (cl *Client) ReadRange(
 	ctx context.Context, topic string, partition int32, r *OffsetRange, decode decoder, visit func(Record) bool,
 ) error {
-	// The fetches start small, because few records may be needed, and then double in size.
-	q := fetchQuery{topic: topic, partition: partition, isolation: ReadUncommitted, bytesMax: firstFetchBytes}
+	return cl.readRange(ctx, fetchQuery{topic: topic, partition: partition}, r, decode, visit)
+}
+
+// readRange is ReadRange at the isolation level of q.
+func (cl *Client) readRange(
+	ctx context.Context, q fetchQuery, r *OffsetRange, decode decoder, visit func(Record) bool,
+) error {
+	q.bytesMax = firstFetchBytes // few records may be needed, so the fetches start small
 	isStopped := false
 	fetch := func() error {
 		q.offset = r.Start
@@ -252,7 +258,8 @@ func (cl *Client) ReadRange(
 		})
 		r.Start = min(next, r.End)
 		if err == nil && next == q.offset && !isStopped {
-			return fmt.Errorf("the leader of %s-%d returns no data at offset %d", topic, partition, next)
+			q.metadata = nil // the leader may have changed
+			return fmt.Errorf("the leader of %s-%d returns no data at offset %d", q.topic, q.partition, next)
 		}
 		return err
 	}

@@ -4,13 +4,14 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
 // OffsetRange is the offsets from Start up to, but not including, End.
@@ -29,6 +30,8 @@ type Scan[T any] struct {
 	// Match converts a record, and reports whether it belongs to the result. It is called concurrently,
 	// and must not retain the record.
 	Match func(Record) (T, bool)
+	// IsFull, unless it is nil, ends a forward scan before the next record.
+	IsFull func() bool
 }
 
 // ScanResult is the outcome of a Scan.
@@ -46,123 +49,115 @@ const (
 	scanConcurrency = 4
 	// windowMax is the size in offsets from which the window of a backward scan grows only while it
 	// is empty. The scan checks its limit and budget after each window.
-	windowMax = 1 << 14
+	windowMax = 1 << 15
 	// firstFetchBytes is small, because a page needs only a few records from each partition. Further
 	// fetches grow to fetchBytesMax.
 	firstFetchBytes = 32 << 10
 )
 
 type match[T any] struct {
-	value     T
-	partition int32
-	offset    int64
-	timestamp moldau.Timestamp
-	rank      int64 // the records of its partition that precede it in the order of the scan
+	value  T
+	source *partitionScan[T]
+	offset int64
+	// order is the timestamp, but not less than that of the partition's previous match, and negated in a backward
+	// scan. Any prefix of the result thus holds a prefix of each partition's matches.
+	order int64
+	rank  int64 // the records of its partition that precede it in the order of the scan
 }
 
 // ScanRecords returns the first matches of a scan. It holds at most Limit matches for each partition
 // that it is reading, however many partitions there are.
+//
+// It always continues with the partitions that are furthest behind, so that the next scan has to read little again.
 func ScanRecords[T any](ctx context.Context, cl *Client, s Scan[T]) ScanResult[T] {
-	result := ScanResult[T]{Matches: []T{}, Remaining: map[int32]OffsetRange{}, Errors: map[int32]error{}}
+	metadata, _ := cl.TopicDetails(ctx, s.Topic) // each fetch reports the error
+	deadline := time.Now().Add(s.Budget)
+	var all []*partitionScan[T]
+	for partition, r := range s.Ranges {
+		all = append(all, &partitionScan[T]{
+			Scan:       &s,
+			client:     cl,
+			metadata:   metadata,
+			partition:  partition,
+			deadline:   deadline,
+			rest:       r,
+			fetchBytes: firstFetchBytes,
+			window:     int64(s.Limit),
+			reached:    math.MinInt64,
+			lastOrder:  math.MinInt64,
+		})
+	}
 	var best []match[T]
-	finished := startScans(ctx, cl, &s)
-	scanned := map[int32]int64{}
-	// keep returns the later matches to the remaining ranges.
-	keep := func(n int) {
-		for _, dropped := range best[n:] {
-			r := result.Remaining[dropped.partition]
-			r.Start = min(r.Start, dropped.offset)
-			r.End = max(r.End, dropped.offset+1)
-			result.Remaining[dropped.partition] = r
-			scanned[dropped.partition] = min(scanned[dropped.partition], dropped.rank)
-		}
-		best = best[:n]
+	for some := range slices.Chunk(all, scanConcurrency) {
+		best = advance(ctx, some, best)
 	}
-	var slowest *partitionScan[T] // of those that have run out of time
-	for p := range finished {
-		scanned[p.partition] = p.scanned
-		result.Remaining[p.partition] = p.rest
-		if p.err != nil {
-			result.Errors[p.partition] = p.err
-		}
-		best = mergeMatches(best, p.matches, s.Backward)
-		keep(min(s.Limit, len(best)))
-		if p.isOutOfTime() && (slowest == nil || p.mayPrecede(slowest.reached)) {
-			slowest = p
+	behind := findBehind(slices.Clone(all), best, s.Limit)
+	for len(behind) > 0 && time.Now().Before(deadline) && !s.isFull() {
+		best = advance(ctx, behind[:min(len(behind), scanConcurrency)], best)
+		behind = findBehind(behind, best, s.Limit)
+	}
+	if len(behind) > 0 { // the next scan may find matches there that belong before those of the others
+		isTooEarly := func(m match[T]) bool { return m.order > behind[0].frontier() }
+		if i := slices.IndexFunc(best, isTooEarly); i >= 0 {
+			best = keepFirst(best, i)
 		}
 	}
-	// The next scan may find matches in the slowest partition that belong before those of the others.
-	isTooEarly := func(m match[T]) bool {
-		return slowest != nil && m.partition != slowest.partition && slowest.mayPrecede(m.timestamp)
+	return newScanResult(all, best)
+}
+
+func (s *Scan[T]) isFull() bool { return s.IsFull != nil && s.IsFull() }
+
+// advance reads a step of each partition, and returns the first of the old and the new matches.
+func advance[T any](ctx context.Context, some []*partitionScan[T], best []match[T]) []match[T] {
+	var wg sync.WaitGroup
+	for _, p := range some {
+		wg.Go(func() { p.step(ctx) })
 	}
-	if i := slices.IndexFunc(best, isTooEarly); i >= 0 {
-		keep(i)
+	wg.Wait()
+	for _, p := range some {
+		best = append(best, p.matches...)
+		p.matches = nil
 	}
+	slices.SortStableFunc(best, func(a, b match[T]) int { return cmp.Compare(a.order, b.order) })
+	return keepFirst(best, min(len(best), some[0].Limit))
+}
+
+// keepFirst returns the matches after the first n to their partitions, which are then not read further.
+func keepFirst[T any](matches []match[T], n int) []match[T] {
+	for _, m := range matches[n:] {
+		p := m.source
+		p.rest = OffsetRange{min(p.rest.Start, m.offset), max(p.rest.End, m.offset+1)}
+		p.scanned = min(p.scanned, m.rank)
+		p.hasSurplus = true
+	}
+	return slices.Delete(matches, n, len(matches))
+}
+
+// findBehind returns those of the partitions that can still change the first matches, the furthest behind first.
+func findBehind[T any](partitions []*partitionScan[T], best []match[T], limit int) []*partitionScan[T] {
+	behind := slices.DeleteFunc(partitions, func(p *partitionScan[T]) bool {
+		isPast := len(best) == limit && p.frontier() >= best[limit-1].order
+		return isPast || p.hasSurplus || p.err != nil || p.rest.Start >= p.rest.End
+	})
+	slices.SortFunc(behind, func(a, b *partitionScan[T]) int { return cmp.Compare(a.frontier(), b.frontier()) })
+	return behind
+}
+
+func newScanResult[T any](all []*partitionScan[T], best []match[T]) ScanResult[T] {
+	result := ScanResult[T]{Matches: []T{}, Remaining: map[int32]OffsetRange{}, Errors: map[int32]error{}}
 	for _, m := range best {
 		result.Matches = append(result.Matches, m.value)
 	}
-	for _, n := range scanned {
-		result.Scanned += n
-	}
-	for partition, r := range result.Remaining {
-		if r.Start >= r.End {
-			delete(result.Remaining, partition)
+	for _, p := range all {
+		result.Scanned += p.scanned
+		if p.rest.Start < p.rest.End {
+			result.Remaining[p.partition] = p.rest
+		}
+		if p.err != nil {
+			result.Errors[p.partition] = p.err
 		}
 	}
 	return result
-}
-
-// startScans reads the partitions a few at a time, and sends each when it is done.
-func startScans[T any](ctx context.Context, cl *Client, s *Scan[T]) <-chan *partitionScan[T] {
-	metadata, _ := cl.TopicDetails(ctx, s.Topic) // each fetch reports the error
-	finished := make(chan *partitionScan[T])
-	go func() {
-		defer close(finished)
-		var wg sync.WaitGroup
-		slots := make(chan struct{}, scanConcurrency)
-		start, started := time.Now(), 0
-		for partition, r := range s.Ranges {
-			slots <- struct{}{}
-			// The partitions share the budget, so that they get about equally far.
-			rounds := (len(s.Ranges) + scanConcurrency - 1) / scanConcurrency
-			share := s.Budget * time.Duration(started/scanConcurrency+1) / time.Duration(rounds)
-			started++
-			wg.Go(func() {
-				p := &partitionScan[T]{
-					Scan:       s,
-					client:     cl,
-					metadata:   metadata,
-					partition:  partition,
-					rest:       r,
-					turnEnd:    start.Add(share),
-					deadline:   start.Add(s.Budget),
-					fetchBytes: firstFetchBytes,
-				}
-				p.run(ctx)
-				finished <- p
-				<-slots
-			})
-		}
-		wg.Wait()
-	}()
-	return finished
-}
-
-// mergeMatches merges by timestamp. It keeps the order within a and b even if their timestamps are
-// out of order, so any prefix of the result holds a prefix of each partition's matches.
-func mergeMatches[T any](a, b []match[T], backward bool) []match[T] {
-	merged := make([]match[T], 0, len(a)+len(b))
-	for len(a) > 0 && len(b) > 0 {
-		// A forward scan takes the older match first, and a backward scan the newer one.
-		if (a[0].timestamp < b[0].timestamp) != backward {
-			merged = append(merged, a[0])
-			a = a[1:]
-		} else {
-			merged = append(merged, b[0])
-			b = b[1:]
-		}
-	}
-	return append(append(merged, a...), b...)
 }
 
 // partitionScan is the part of a Scan that reads one partition.
@@ -171,83 +166,79 @@ type partitionScan[T any] struct {
 	client    *Client
 	metadata  kadm.TopicDetails // nil once it may be stale
 	partition int32
-	turnEnd   time.Time // after it, no further forward fetch or backward window starts
 	deadline  time.Time // for the retries of a fetch
 
 	rest       OffsetRange // not read yet
 	fetchBytes int32       // the size limit of a fetch, which doubles up to fetchBytesMax
-	matches    []match[T]
-	scanned    int64            // records that have been tested for a match
-	reached    moldau.Timestamp // of the record that is last in the order of the scan
-	err        error
+	window     int64       // the offsets that the next step of a backward scan reads
+	matches    []match[T]  // of the last step
+	scanned    int64       // records that have been tested for a match
+	// reached and lastOrder are the match.order of the last record and of the last match.
+	reached, lastOrder int64
+	hasSurplus         bool // the rest has a match that is beyond the limit
+	err                error
 }
 
-func (p *partitionScan[T]) isOutOfTime() bool {
-	return p.err == nil && p.rest.Start < p.rest.End && len(p.matches) < p.Limit && p.scanned > 0
+// frontier returns the match.order before which the rest has no match, as far as its timestamps are in order.
+func (p *partitionScan[T]) frontier() int64 { return max(p.reached, p.lastOrder) }
+
+func (p *partitionScan[T]) orderOf(r Record) int64 {
+	if p.Backward {
+		return -int64(r.Timestamp)
+	}
+	return int64(r.Timestamp)
 }
 
-// mayPrecede reports whether the rest can have a record that the scan would list before a timestamp.
-func (p *partitionScan[T]) mayPrecede(t moldau.Timestamp) bool {
-	return p.reached != t && (p.reached < t) != p.Backward
-}
-
-func (p *partitionScan[T]) run(ctx context.Context) {
+// step reads one response or, backwards, one window. It finds at most Limit matches.
+func (p *partitionScan[T]) step(ctx context.Context) {
 	defer func() { // the records are untrusted, and the caller may be a broker
 		if r := recover(); r != nil {
 			p.err = fmt.Errorf("cannot decode a record: %v", r)
 		}
 	}()
-	// A log can only be read forward, so a backward scan reads windows of offsets from the end of
-	// the range.
-	window := int64(p.Limit)
-	for p.rest.Start < p.rest.End && len(p.matches) < p.Limit && p.err == nil {
-		if !p.Backward {
-			p.err = p.readForward(ctx)
-		} else {
-			before := p.scanned
-			p.err = p.readWindow(ctx, window)
-			wasEmpty := p.scanned == before // as in a range that compaction has emptied
-			// An empty window costs little, so the next one may exceed the limit.
-			if window < windowMax || wasEmpty {
-				window *= 2
-			}
-		}
-		if time.Now().After(p.turnEnd) {
-			return
-		}
+	switch {
+	case p.rest.Start >= p.rest.End:
+	case p.Backward:
+		p.err = p.readWindow(ctx)
+	default:
+		p.err = p.readForward(ctx)
+	}
+	for i := range p.matches {
+		p.lastOrder = max(p.lastOrder, p.matches[i].order)
+		p.matches[i].order = p.lastOrder
 	}
 }
 
 // readForward reads one Fetch response from the start of the rest.
 func (p *partitionScan[T]) readForward(ctx context.Context) error {
 	return p.fetch(ctx, &p.rest, func(r Record) bool {
-		if len(p.matches) == p.Limit {
+		if len(p.matches) == p.Limit || p.isFull() {
 			return false
 		}
 		p.matches = p.appendIfMatch(p.matches, r)
-		p.reached = r.Timestamp
+		p.reached = p.orderOf(r)
 		return true
 	})
 }
 
-// readWindow reads the last size offsets of the rest.
-func (p *partitionScan[T]) readWindow(ctx context.Context, size int64) error {
-	window := OffsetRange{max(p.rest.Start, p.rest.End-size), p.rest.End}
+// readWindow reads the last offsets of the rest, because a log can only be read forward.
+func (p *partitionScan[T]) readWindow(ctx context.Context) error {
+	window := OffsetRange{max(p.rest.Start, p.rest.End-p.window), p.rest.End}
 	restEnd := window.Start // where the rest ends after this window
-	wanted := p.Limit - len(p.matches)
 	before := p.scanned
 	firstKept := before // the rank, counted forward, from which the records of the window stay read
 	var found []match[T]
 	for window.Start < window.End {
 		err := p.fetch(ctx, &window, func(r Record) bool {
 			if p.scanned == before {
-				p.reached = r.Timestamp
+				p.reached = p.orderOf(r)
 			}
 			found = p.appendIfMatch(found, r)
-			if len(found) > wanted {
+			if len(found) > p.Limit {
 				restEnd = found[0].offset + 1 // the next scan reads the dropped match again
 				firstKept = found[0].rank + 1
 				found = found[1:]
+				p.hasSurplus = true
 			}
 			return true
 		})
@@ -256,12 +247,16 @@ func (p *partitionScan[T]) readWindow(ctx context.Context, size int64) error {
 			return err
 		}
 	}
+	// An empty window, as in a range that compaction has emptied, costs little.
+	if p.window < windowMax || p.scanned == before {
+		p.window = saturate.Mul(p.window, int64(2))
+	}
 	slices.Reverse(found)
 	for i := range found {
 		found[i].rank = before + p.scanned - 1 - found[i].rank
 	}
 	p.scanned -= firstKept - before
-	p.matches = append(p.matches, found...)
+	p.matches = found
 	p.rest.End = restEnd
 	return nil
 }
@@ -269,7 +264,7 @@ func (p *partitionScan[T]) readWindow(ctx context.Context, size int64) error {
 func (p *partitionScan[T]) appendIfMatch(matches []match[T], r Record) []match[T] {
 	p.scanned++
 	if value, ok := p.Match(r); ok {
-		return append(matches, match[T]{value, p.partition, int64(r.Offset), r.Timestamp, p.scanned - 1})
+		return append(matches, match[T]{value, p, int64(r.Offset), p.orderOf(r), p.scanned - 1})
 	}
 	return matches
 }
@@ -292,7 +287,7 @@ func (p *partitionScan[T]) fetch(ctx context.Context, r *OffsetRange, visit func
 			return int64(record.Offset) < r.End && visit(record)
 		})
 		r.Start = min(next, r.End) // next is also valid after an error
-		if err != nil || next > q.offset {
+		if err != nil || next > q.offset || p.isFull() {
 			return nil // ends the retries; err is returned below
 		}
 		p.metadata, q.metadata = nil, nil // the leader may have changed, so the next fetch looks it up

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/moldau/moldau/internal/kit/humanize"
+	"github.com/moldau/moldau/internal/proto/connectorname"
 	"github.com/moldau/moldau/internal/proto/offsetmeta"
 )
 
@@ -37,6 +38,12 @@ type SeekOptions struct {
 // those offsets, except for what describes the state of a streams application. It leaves a share group's
 // partition alone if its start offset stays, because the broker would forget its unfinished records.
 func (cl *Client) SeekGroup(ctx context.Context, group string, o SeekOptions) ([]OffsetChange, error) {
+	if sink, ok := connectorname.ParseReadersGroup(connectorname.Postgres, connectorname.Sink, group); ok {
+		return nil, &Error{
+			Message: fmt.Sprintf("the offsets of group %s are only a copy, which the sink %s would overwrite; "+
+				"to move the sink, stop it and change its rows in the table moldau_offsets", group, sink),
+		}
+	}
 	before, err := cl.FetchCommittedOffsets(ctx, group)
 	hasNoOffsets := errors.Is(err, errNoOffsets) || errors.Is(err, kerr.GroupIDNotFound)
 	needsOffsets := len(o.Offsets) == 0 && len(o.Topics) == 0
@@ -54,7 +61,7 @@ func (cl *Client) SeekGroup(ctx context.Context, group string, o SeekOptions) ([
 		return nil, err
 	}
 	isShare := cl.IsShareGroup(ctx, group)
-	var progress shareProgress
+	var progress Progress
 	if isShare {
 		if progress, err = cl.fetchShareProgress(ctx, group); err != nil {
 			return nil, err
@@ -66,7 +73,7 @@ func (cl *Client) SeekGroup(ctx context.Context, group string, o SeekOptions) ([
 		c := OffsetChange{Topic: at.Topic, Partition: at.Partition, After: at.Offset}
 		c.Before = before.Lookup(at.Topic, at.Partition)
 		if !isShare || c.Before == nil || *c.Before != c.After {
-			c.Unfinished = progress.lags.Lookup(at.Topic, at.Partition)
+			c.Unfinished = progress.Unfinished.Lookup(at.Topic, at.Partition)
 			moved.Set(at.Topic, at.Partition, at.Offset)
 		}
 		changes = append(changes, c)
@@ -248,7 +255,7 @@ func (cl *Client) FetchCommittedOffsets(ctx context.Context, name string) (Offse
 func (cl *Client) fetchGroupOffsets(ctx context.Context, name string) (Offsets, error) {
 	if cl.IsShareGroup(ctx, name) {
 		progress, err := cl.fetchShareProgress(ctx, name)
-		return progress.starts, err
+		return progress.Next, err
 	}
 	responses, err := cl.Kadm.FetchOffsets(ctx, name)
 	if err != nil {

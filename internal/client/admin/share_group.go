@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -83,80 +82,31 @@ func (cl *Client) LacksRequest(ctx context.Context, key kmsg.Key) bool {
 	return false
 }
 
-// partitionOrNew returns an element of g.Partitions, which it keeps sorted. The pointer is valid
-// until the next call.
-func (g *GroupDescription) partitionOrNew(topic string, index int32) *GroupPartition {
-	wanted := GroupPartition{Topic: topic, Partition: index}
-	at, found := slices.BinarySearchFunc(g.Partitions, wanted, compareGroupPartitions)
-	if !found {
-		g.Partitions = slices.Insert(g.Partitions, at, wanted)
-	}
-	return &g.Partitions[at]
-}
-
-// shareProgress holds the start offsets and the lags of a share group, where they are known.
-type shareProgress struct{ starts, lags Offsets }
-
-func (cl *Client) fetchShareProgress(ctx context.Context, name string) (shareProgress, error) {
+func (cl *Client) fetchShareProgress(ctx context.Context, name string) (Progress, error) {
 	groups, err := cl.Kadm.DescribeShareGroupOffsets(ctx, name)
 	if shards, ok := errors.AsType[*kadm.ShardErrors](err); ok {
 		err = shards.Errs[0].Err // only the coordinator was asked
 	}
 	if err := cmp.Or(err, groups[name].Err); err != nil {
-		return shareProgress{}, GroupError(name, err)
+		return Progress{}, GroupError(name, err)
 	}
 	return newShareProgress(name, groups[name].Offsets)
 }
 
-func newShareProgress(name string, offsets kadm.ShareOffsets) (shareProgress, error) {
-	progress := shareProgress{starts: Offsets{}, lags: Offsets{}}
+func newShareProgress(name string, offsets kadm.ShareOffsets) (Progress, error) {
+	progress := Progress{Next: Offsets{}, Unfinished: Offsets{}}
 	for _, p := range offsets.Sorted() {
 		if p.Err != nil {
-			return shareProgress{}, GroupError(name, TranslateFor(p.Err, p.Topic))
+			return Progress{}, GroupError(name, TranslateFor(p.Err, p.Topic))
 		}
 		if p.StartOffset >= 0 {
-			progress.starts.Set(p.Topic, p.Partition, p.StartOffset)
+			progress.Next.Set(p.Topic, p.Partition, p.StartOffset)
 		}
 		if p.Lag >= 0 {
-			progress.lags.Set(p.Topic, p.Partition, p.Lag)
+			progress.Unfinished.Set(p.Topic, p.Partition, p.Lag)
 		}
 	}
 	return progress, nil
-}
-
-// measureShareLag fills in the offsets and the lag of a share group's partitions. The offset of a
-// partition is its start offset.
-func (cl *Client) measureShareLag(ctx context.Context, g *GroupDescription, now time.Time) error {
-	progress, err := cl.fetchShareProgress(ctx, g.Name)
-	if err != nil {
-		return err
-	}
-	for _, start := range progress.starts.ToSortedList(g.Name) {
-		g.partitionOrNew(start.Topic, start.Partition).Offset = &start.Offset
-	}
-	partitions := make(map[string][]int32)
-	for _, p := range g.Partitions {
-		partitions[p.Topic] = append(partitions[p.Topic], p.Partition)
-	}
-	// After an error, the values of the affected partitions are unknown.
-	logStarts := cl.OptionalOffsets(ctx, partitions, TimestampEarliest)
-	ends, recordsEnds := cl.OptionalEnds(ctx, partitions)
-	for i := range g.Partitions {
-		p := &g.Partitions[i]
-		p.End = ends.Lookup(p.Topic, p.Partition)
-		lag := progress.lags.Lookup(p.Topic, p.Partition)
-		if lag == nil || p.Offset == nil || p.End == nil || p.IsBeyondEnd() {
-			continue
-		}
-		end := LagEnd(*p.End, recordsEnds.Lookup(p.Topic, p.Partition))
-		waiting, deleted := splitLag(*p.Offset, logStarts.Lookup(p.Topic, p.Partition), end)
-		p.Lag = new(min(*lag, waiting))
-		p.DeletedUnread = deleted
-		g.LagRecords += *p.Lag
-		g.DeletedUnread += p.DeletedUnread
-	}
-	cl.measureLagSeconds(ctx, g.Partitions, now)
-	return ctx.Err()
 }
 
 // alterShareOffsets sets the start offsets of a share group that has no members.
@@ -193,7 +143,7 @@ func (cl *Client) deleteShareOffsets(ctx context.Context, name string, topics []
 		err := results[topic]
 		switch {
 		case err == nil:
-			deleted[topic] = progress.starts[topic]
+			deleted[topic] = progress.Next[topic]
 		case errors.Is(err, kerr.UnknownTopicOrPartition):
 			errs = append(errs, noOffsetsForTopic(name, topic))
 		default:

@@ -44,7 +44,7 @@ type Count struct {
 // CountStepsMax limits the lookups of one query.
 const CountStepsMax = 2000
 
-// CountOverTime reads no records. Steps start at round times in the zone of q.Until.
+// CountOverTime reads only a few records after each gap. Steps start at round times in the zone of q.Until.
 func (cl *Client) CountOverTime(ctx context.Context, q CountQuery) (Counts, error) {
 	counts := Counts{Steps: []Count{}}
 	partitions, err := cl.SelectPartitions(ctx, []string{q.Topic}, nil /* selected */)
@@ -65,7 +65,8 @@ func (cl *Client) CountOverTime(ctx context.Context, q CountQuery) (Counts, erro
 	}
 	times := stepTimes(from, q.Until, step, counts.OmitsTiered || !q.From.IsZero())
 	const clockSkewMax = 10 * time.Second
-	sums, end, err := cl.sumOffsetsAt(ctx, q.Topic, partitions, append(times, time.Now().Add(clockSkewMax)))
+	future := slices.MaxFunc([]time.Time{time.Now().Add(clockSkewMax), q.Until}, time.Time.Compare)
+	sums, end, err := cl.sumOffsetsAt(ctx, q.Topic, partitions, append(times, future))
 	if err != nil {
 		return counts, err
 	}
@@ -91,11 +92,22 @@ func (cl *Client) findOldestTime(
 	if !q.From.IsZero() {
 		return q.From, nil
 	}
-	first, err := cl.Kadm.ListOffsetsAfterMilli(ctx, 0, q.Topic)
-	if err = cmp.Or(err, first.Error()); err != nil {
-		return oldest, TranslateFor(err, q.Topic)
+	// A timestamp in seconds, a common mistake, lies in January 1970. It counts only if there is no other.
+	const year1971 = 365 * 24 * time.Hour
+	oldest, err = cl.findFirstTime(ctx, q.Topic, year1971.Milliseconds())
+	if err != nil || !oldest.IsZero() {
+		return oldest, err
 	}
-	for _, p := range first[q.Topic] {
+	return cl.findFirstTime(ctx, q.Topic, 0)
+}
+
+// findFirstTime returns the earliest timestamp of the partitions' first records at or after millis, or zero.
+func (cl *Client) findFirstTime(ctx context.Context, topic string, millis int64) (oldest time.Time, err error) {
+	first, err := cl.Kadm.ListOffsetsAfterMilli(ctx, millis, topic)
+	if err = cmp.Or(err, first.Error()); err != nil {
+		return oldest, TranslateFor(err, topic)
+	}
+	for _, p := range first[topic] {
 		if at := time.UnixMilli(p.Timestamp); p.Timestamp >= 0 && (oldest.IsZero() || at.Before(oldest)) {
 			oldest = at
 		}
@@ -179,13 +191,16 @@ func (cl *Client) sumOffsetsAt(
 	for _, offset := range bounds.End[topic] {
 		end += offset
 	}
+	var millis []int64
+	for _, t := range times {
+		millis = append(millis, t.UnixMilli())
+	}
+	found, err := cl.findOffsetsAt(ctx, topic, partitions[topic], bounds, millis)
 	sums = make([]int64, len(times))
-	return sums, end, ReadConcurrently(len(times), func(i int) error {
-		at := Position{Kind: PositionTime, N: max(times[i].UnixMilli(), 0)}
-		offsets, err := cl.ResolvePosition(ctx, at, partitions, bounds)
-		for _, offset := range offsets[topic] {
+	for i, offsets := range found {
+		for _, offset := range offsets {
 			sums[i] += offset
 		}
-		return err
-	})
+	}
+	return sums, end, err
 }

@@ -130,7 +130,7 @@ func (cl *Client) describeProducerTxns(ctx context.Context, open ...OpenTxn) ([]
 	for _, o := range open {
 		producers = append(producers, o.Producer)
 	}
-	listed, err := cl.listTransactions(ctx, nil /* states */, producers)
+	listed, err := cl.ListTransactionsOf(ctx, producers)
 	if err != nil {
 		return nil, Translate(err)
 	}

@@ -207,12 +207,21 @@ func (s *survey) readSizes(ctx context.Context) {
 	}
 }
 
-// MeasuredGroup is a group and its lag. The lag is nil if it is unknown or no offset is committed.
+// MeasuredGroup is a group and its lag.
 type MeasuredGroup struct {
 	GroupSummary
-	LagRecords    *int64 `json:"lagRecords"`
-	DeletedUnread int64  `json:"deletedUnreadRecords"`
-	IsLowerBound  bool   `json:"lagIsLowerBound,omitempty"` // see Activity.LacksCommits
+	Lag
+	// KnownRecords replaces Lag.Records in JSON. It is nil if that is unknown, or the group reads no topic.
+	KnownRecords *int64 `json:"lagRecords"`
+}
+
+// MeasureGroup adds the lag to a group.
+func (a Activity) MeasureGroup(g GroupSummary) MeasuredGroup {
+	measured := MeasuredGroup{GroupSummary: g, Lag: a.GroupLag(g.Name)}
+	if !measured.IsUnknown() && len(a.TopicsOf(g.Name)) > 0 {
+		measured.KnownRecords = &measured.Records
+	}
+	return measured
 }
 
 // MeasureGroups adds the lag to groups, as far as the brokers report it in time.
@@ -225,12 +234,7 @@ func (cl *Client) MeasureGroups(ctx context.Context, groups []GroupSummary) []Me
 	defer end()
 	activity, _ := cl.ReadActivity(ctx, false /* withSizes */) // what it lacks is unknown
 	for i, g := range groups {
-		measured[i].GroupSummary = g
-		if waiting, deleted, ok := activity.Lag(g.Name); ok && len(activity.Committed[g.Name]) > 0 {
-			measured[i].LagRecords = &waiting
-			measured[i].DeletedUnread = deleted
-			measured[i].IsLowerBound = activity.LacksCommits(g.Name)
-		}
+		measured[i] = activity.MeasureGroup(g)
 	}
 	return measured
 }

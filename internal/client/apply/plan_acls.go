@@ -105,6 +105,9 @@ func (a *accessPlanner) planACLCreations() {
 			a.mistakes.add(declared.at, err)
 		}
 		c := &Change{Action: Create, Kind: "acl", Name: declared.String(), at: declared.at}
+		if err := admin.CheckNewACL(declared.ACL); err != nil && !a.acceptRisk(c, Risk{Text: err.Error()}) {
+			continue
+		}
 		if declared.isDerived && a.policy.AllowIfNoACL && !hasACLFor(&existing, declared.ACL) {
 			const text = "with allow.everyone.if.no.acl.found, others then lose their access to its resource"
 			if !a.acceptRisk(c, Risk{Text: text}) {
@@ -125,7 +128,7 @@ func (a *accessPlanner) planACLCreations() {
 			changes[i].Risks = []Risk{{Text: "it may take away your own permission to change ACLs"}}
 		}
 	}
-	a.addACLStep(changes, created, a.cluster.Admin.CreateACLs)
+	a.addACLStep(changes, created, a.cluster.Admin.CopyACLs)
 }
 
 // denialsFirst orders ACLs for a list that needs several requests, or that a broker applies one by one.

@@ -142,7 +142,15 @@ func (p *planner) planClusterConfigs(ctx context.Context) error {
 		return nil
 	}
 	// A cluster config, such as the default retention, is a risk to the topics that inherit it.
-	findRisk := func(key string, value *string) *Risk { return p.findInheritedRisk(ctx, key, value) }
+	findRisk := func(key string, value *string) *Risk {
+		if value != nil {
+			warnings := p.cluster.Admin.FindLockout([]admin.ConfigChange{{Key: key, Value: *value}})
+			if warnings != nil {
+				return &Risk{Text: warnings[0]}
+			}
+		}
+		return p.findInheritedRisk(ctx, key, value)
+	}
 	update := p.compareConfigs(c, clusterResource, p.manifest.clusterConfigs, current, findRisk)
 	p.addConfigUpdates([]configUpdate{update})
 	return nil

@@ -5,12 +5,14 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/client/streamsadmin"
 	"github.com/moldau/moldau/internal/kit/humanize"
+	"github.com/moldau/moldau/internal/proto/connectorname"
 )
 
 // Conflict is the harm that a change does to an owner. A front end shows it before it makes the change.
@@ -150,6 +152,31 @@ func FindGroupConflicts(ctx context.Context, cl *admin.Client, names, topics []s
 	if !mayHaveGroups(ctx, cl) {
 		return nil
 	}
+	return append(findPipeConflicts(ctx, cl, names), findApplicationConflicts(ctx, cl, names, topics)...)
+}
+
+// findPipeConflicts omits the pipes that were forgotten, or have never run.
+func findPipeConflicts(ctx context.Context, cl *admin.Client, groups []string) (conflicts []Conflict) {
+	for _, group := range groups {
+		name, isPipe := connectorname.ParseReadersGroup(connectorname.Pipe, connectorname.Pipe, group)
+		if !isPipe {
+			continue
+		}
+		known, err := cl.ListConnectors(ctx, admin.Pipes, time.Now())
+		if err == nil && !slices.ContainsFunc(known, func(s admin.ConnectorStatus) bool { return s.Name == name }) {
+			continue
+		}
+		conflicts = append(conflicts, Conflict{
+			Owner:   Owner{Kind: Connector, Name: name},
+			Risk:    fmt.Sprintf("the pipe %s loses its position, and writes all its records again", name),
+			Remedy:  "if it is retired, first run: moldau pipe forget " + humanize.ShellWord(name),
+			refused: "delete the offsets",
+		})
+	}
+	return conflicts
+}
+
+func findApplicationConflicts(ctx context.Context, cl *admin.Client, names, topics []string) (conflicts []Conflict) {
 	var groups []admin.GroupSummary
 	for _, name := range names {
 		groups = append(groups, admin.GroupSummary{Name: name})

@@ -3,19 +3,30 @@ package ownership
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/kit/humanize"
 )
 
-// WarnOfSeek returns what a user must know before moving the offsets of a group, or "".
-func WarnOfSeek(ctx context.Context, cl *admin.Client, group string) string {
+// WarnOfSeek returns what a user must know before making changes to the offsets of a group, or "".
+func WarnOfSeek(ctx context.Context, cl *admin.Client, group string, changes []admin.OffsetChange) string {
+	isUnmoved := func(c admin.OffsetChange) bool { return c.Before != nil && *c.Before == c.After }
+	isForward := func(c admin.OffsetChange) bool { return c.Before != nil && *c.Before < c.After }
+	mayWantRerun := slices.ContainsFunc(changes, isUnmoved) && !slices.ContainsFunc(changes, isForward)
+	if mayWantRerun && cl.IsShareGroup(ctx, group) {
+		return "a queue starts at its first unfinished job, such as one that waits for a retry. Where that offset " +
+			"stays, no finished job runs again; to rerun those, move the queue to the end, and then back"
+	}
 	if queue.IsRedriveGroup(group) {
 		return "these offsets say which dead letters of a queue have been redriven: the next redrive skips those " +
 			"before the new offsets, and runs the later ones, also if they have succeeded since"
 	}
-	conflicts := FindGroupConflicts(ctx, cl, []string{group}, nil /* topics */)
+	if !mayHaveGroups(ctx, cl) {
+		return ""
+	}
+	conflicts := findApplicationConflicts(ctx, cl, []string{group}, nil /* topics */)
 	if len(conflicts) == 0 {
 		return ""
 	}

@@ -28,6 +28,8 @@ type Description struct {
 	Dead        *DeadLetterCount `json:"dead"`    // nil if unknown, or if there is no dead-letter topic
 	Partitions  []Partition      `json:"partitions"`
 	OldestLocks []Lock           `json:"oldestLocks"` // at most ten, the oldest first
+	// BlockedBy is that of admin.Lag. The records behind those transactions count as delayed.
+	BlockedBy []string `json:"blockingTransactions,omitempty"`
 	// Advice says how to raise the limit of the workers if it holds the queue back, and is empty otherwise.
 	Advice string `json:"advice,omitempty"`
 	// Problems says what is missing from the description, and why. It is empty if nothing is.
@@ -102,6 +104,10 @@ func Describe(
 		return newQueueDescription(q), err
 	}
 	d := DescribeBacklog(ctx, cl, q, now)
+	if d.Delayed > 0 {
+		open, _ := cl.MeasureOpenRecords(ctx, q.Topics) // the description is useful without them
+		d.BlockedBy = admin.SumLags(open).BlockedBy
+	}
 	if q.DeadLetterTopic != "" {
 		d.Dead, err = countDeadLetters(ctx, cl, q, deadLetterBudget)
 	}

@@ -76,9 +76,7 @@ func Load(ctx context.Context, cl *admin.Client, name string, now time.Time) (*A
 	}
 	maps.DeleteFunc(topics, func(topic string, _ kadm.TopicDetail) bool { return topicKind(name, topic) == "input" })
 	a := newApplication(name)
-	// This describes the members, and the lag of the partitions with a member or a committed
-	// offset.
-	group, groupErr := cl.DescribeGroupAndLag(ctx, name, now)
+	group, assigned, groupErr := cl.DescribeMembers(ctx, name)
 	isMissing := errors.Is(groupErr, kerr.GroupIDNotFound)
 	if groupErr == nil || isMissing {
 		a.stops = readStops(ctx, cl, name)
@@ -114,7 +112,7 @@ func Load(ctx context.Context, cl *admin.Client, name string, now time.Time) (*A
 	if groupErr != nil && len(a.topics) == 0 && !hasFailedToStart { // the topics are those of other groups
 		return nil, groupErr
 	}
-	return a, measureUncommittedLag(ctx, cl, a, now)
+	return a, measureLag(ctx, cl, a, assigned, now)
 }
 
 // CheckIsApplication returns an error for a group without members that shows no sign of an application. Load

@@ -14,11 +14,11 @@ type Description struct {
 	Name  string `json:"name"`
 	State string `json:"state"`
 	// Library is "moldau" or "kafka". It is empty if the application is not running.
-	Library    string          `json:"library,omitempty"`
-	Members    []Member        `json:"members"`
-	Inputs     []string        `json:"inputs"`
-	Topics     []InternalTopic `json:"internalTopics"`
-	LagRecords int64           `json:"lagRecords"`
+	Library string          `json:"library,omitempty"`
+	Members []Member        `json:"members"`
+	Inputs  []string        `json:"inputs"`
+	Topics  []InternalTopic `json:"internalTopics"`
+	admin.Lag
 	// StuckTasks have input and cannot advance, as their instances report. Kafka Streams reports none.
 	StuckTasks []string `json:"stuckTasks,omitempty"`
 
@@ -80,12 +80,12 @@ type InternalTopic struct {
 // Describe lists the tasks of each member and the sizes of the internal topics.
 func Describe(ctx context.Context, cl *admin.Client, a *Application) Description {
 	d := Description{
-		Name:       a.Group.Name,
-		State:      a.Group.State,
-		Members:    []Member{},
-		Inputs:     []string{},
-		Topics:     []InternalTopic{},
-		LagRecords: a.Group.LagRecords,
+		Name:    a.Group.Name,
+		State:   a.Group.State,
+		Members: []Member{},
+		Inputs:  []string{},
+		Topics:  []InternalTopic{},
+		Lag:     a.Group.Lag,
 	}
 	d.Library = libraryOf(a.Group.Type, a.Group.Protocol)
 	d.Stopped, d.EarlierStops = selectStops(a.stops, a.Group.Members)

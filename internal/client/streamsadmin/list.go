@@ -21,6 +21,8 @@ type Summary struct {
 	Failed         bool   `json:"failed,omitempty"`   // it has no members, and an error stopped the last instance
 	TimedOut       bool   `json:"timedOut,omitempty"` // it has no members, and the last instance has vanished
 	Stuck          bool   `json:"stuck,omitempty"`    // an instance reports a task that has input and cannot advance
+	// IsCauseUnknown means that it has no members, and that the coordinator remembers no stop, as after a restart.
+	IsCauseUnknown bool `json:"causeUnknown,omitempty"`
 }
 
 // List returns the streams applications, sorted by name. It recognizes a running
@@ -57,6 +59,7 @@ func List(ctx context.Context, cl *admin.Client) ([]Summary, error) {
 	apps = admin.ReadEach(apps, func(app Summary) Summary {
 		if app.State == "Empty" {
 			stops := readStops(ctx, cl, app.Name)
+			app.IsCauseUnknown = len(stops) == 0
 			app.Failed = endsWithError(stops)
 			app.TimedOut = len(stops) > 0 && stops[0].Kind == "timeout"
 		}

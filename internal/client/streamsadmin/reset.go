@@ -212,9 +212,7 @@ func removeMembers(ctx context.Context, cl *admin.Client, g admin.GroupDescripti
 		}
 	}
 	for begun := time.Now(); time.Since(begun) < rejoinWait; {
-		// Only the members are needed. The time is that against which the lag is measured, so any
-		// will do.
-		current, err := cl.DescribeGroupAndLag(ctx, g.Name, begun)
+		current, _, err := cl.DescribeMembers(ctx, g.Name)
 		if err != nil && !errors.Is(err, kerr.GroupIDNotFound) { // an empty group without offsets may be deleted
 			return err
 		}

@@ -226,7 +226,8 @@ func isAnyBeyond(offsets, limits admin.Offsets) bool {
 }
 
 func (p *Pipe) rangeError(format string, args ...any) error {
-	hint := fmt.Sprintf("for a new range, use another name, or first run: moldau group delete %s",
-		humanize.ShellWord(p.group()))
+	hint := fmt.Sprintf("for a new range, use another name, or first run: "+
+		"moldau group delete %s --allow-breaking %s",
+		humanize.ShellWord(p.group()), humanize.ShellWord(p.runner.Name))
 	return connector.Stopf(hint, format, args...)
 }

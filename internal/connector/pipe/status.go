@@ -130,7 +130,10 @@ func (in *inspector) inspect(ctx context.Context) {
 	lags, _ := in.measureLags(measuring) // the status shows an unknown lag, and the session has the error
 	in.pipe.counts.setLags(lags)
 	tables := in.pipe.tables()
-	in.pipe.runner.Report(func(s *admin.ConnectorStatus) { s.Tables = tables })
+	in.pipe.runner.Report(func(s *admin.ConnectorStatus) {
+		s.Tables = tables
+		s.Rejects = in.pipe.options.Rejects
+	})
 }
 
 func (in *inspector) measureLags(ctx context.Context) (_ map[string]int64, err error) {
@@ -139,23 +142,22 @@ func (in *inspector) measureLags(ctx context.Context) (_ map[string]int64, err e
 			return nil, err
 		}
 	}
-	committed, err := in.pipe.committedOffsets(ctx, in.client)
-	if err != nil {
-		return nil, err
-	}
 	partitions, err := in.client.SelectPartitions(ctx, in.pipe.options.Topics, nil /* selected */)
 	if err != nil {
 		return nil, err
 	}
-	bounds, err := in.client.FetchOffsetBounds(ctx, partitions, admin.ReadCommitted)
+	progress := admin.Progress{StartsAtOldest: true}
+	logs := in.client.ReadLogOffsets(ctx, partitions, func() {
+		progress.Next, err = in.pipe.committedOffsets(ctx, in.client)
+	})
 	if err != nil {
 		return nil, err
 	}
-	in.pipe.checkGrowth(committed, bounds.End)
+	in.pipe.checkGrowth(progress.Next, logs.End)
 	lags := map[string]int64{}
-	for topic, ends := range bounds.End {
-		for partition, end := range ends {
-			lags[topic] += max(end-max(committed[topic][partition], bounds.Start[topic][partition]), 0)
+	for topic, numbers := range partitions {
+		if lag := logs.MeasureTopic(progress, topic, numbers); !lag.IsLowerBound {
+			lags[topic] = lag.Records
 		}
 	}
 	return lags, nil

@@ -237,6 +237,9 @@ func (p *Pipe) stopAt(r *kgo.Record, cause error) error {
 		hint = "if the key stays, --mode table sends it to every destination; otherwise select records " +
 			"with --filter, test for .value == null in the mapping, or add --drop-tombstones"
 	}
+	p.runner.Report(func(s *admin.ConnectorStatus) {
+		s.FailedRecord = &admin.RecordPlace{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset}
+	})
 	return connector.Stopf(cmp.Or(hintOf(cause), hint), "%v", atRecord(r, cause))
 }
 

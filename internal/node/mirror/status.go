@@ -148,8 +148,9 @@ func describeTopic(topic *metadata.Topic, copies mirrortask.Copies, now time.Tim
 	return r
 }
 
-// contactAgeMax is the age up to which the source's last response tells the lag of a partition.
-const contactAgeMax = 10 * time.Second
+// contactAgeMax is the age up to which the source's last response tells the lag of a partition. An idle source
+// responds several times a second, but one that throttles the mirror may not for long.
+const contactAgeMax = 3 * time.Second
 
 // knowsLag reports whether the leader of a partition has recently learned where the source's log ends.
 func knowsLag(status wire.MirrorPartitionStatus, now time.Time) bool {

@@ -62,6 +62,18 @@ func ParsePositionTopic(topic string) (source string, ok bool) {
 	return source, hasPrefix && hasSuffix
 }
 
+// IsBookkeepingGroup reports whether a connector uses a group for something else than reading its input.
+func IsBookkeepingGroup(group string) bool {
+	_, isConnectors := ParseGroup(group)
+	return isConnectors && (strings.HasSuffix(group, copiesSuffix) || strings.HasSuffix(group, finishedSuffix))
+}
+
+// ParseReadersGroup returns the name of the connector whose lag a group shows, if it has a system and a direction.
+func ParseReadersGroup(system, direction, group string) (name string, ok bool) {
+	name, ok = strings.CutPrefix(group, ID(system, direction, ""))
+	return name, ok && !IsBookkeepingGroup(group)
+}
+
 // ParseGroup returns the name of the connector that uses a group, and false for any other group.
 func ParseGroup(group string) (name string, ok bool) {
 	id := strings.TrimSuffix(strings.TrimSuffix(group, copiesSuffix), finishedSuffix)

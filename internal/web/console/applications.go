@@ -21,16 +21,13 @@ func listApplications(s *session, r *http.Request) (any, error) {
 	latest := s.history.latest(r.Context())
 	type row struct {
 		streamsadmin.Summary
-		Lag          *int64 `json:"lag"`
-		IsLowerBound bool   `json:"lagIsLowerBound"`
+		admin.Lag
 	}
 	rows := make([]row, len(apps))
 	for i, a := range apps {
-		// An application's name is also that of its group.
-		group := newGroupRow(admin.GroupSummary{Name: a.Name}, latest.Activity)
-		rows[i] = row{a, group.Lag, group.IsLowerBound}
+		rows[i] = row{a, streamsadmin.LagIn(latest.Activity, a.Name)}
 	}
-	return listResult(rows, err)
+	return latest.listResult(rows, err)
 }
 
 func describeApplication(s *session, r *http.Request) (any, error) {

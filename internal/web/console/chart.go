@@ -79,7 +79,7 @@ func drawChart(s *session, r *http.Request) (any, error) {
 	const widthMin, widthMax = 240, 4000 // in pixels
 	width = min(max(width, widthMin), widthMax)
 	image, err := renderChart(times, series, kind.scale, width, time.FixedZone("", zone*60))
-	if kind.metrics[0] == lag && latest.lacksCommits(name) {
+	if kind.metrics[0] == lag && latest.isLowerBound(name) {
 		image = bytes.Replace(image, []byte("<metadata>"), []byte(`<metadata class="lower-bound">`), 1)
 	}
 	return image, err

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -50,8 +51,8 @@ func describeCluster(s *session, r *http.Request) (any, error) {
 	page.Health = valueOrError(overview.Health, overview.HealthErr)
 	page.Quorum = valueOrError(overview.Quorum, overview.QuorumErr)
 	page.Reassignments = valueOrError(overview.Reassignments, overview.ReassignmentsErr)
-	if latest.Committed != nil && !latest.LacksGroups { // Committed has the offsets by group
-		page.Groups = new(len(latest.Committed))
+	if latest.Groups != nil && !latest.LacksGroups {
+		page.Groups = new(len(latest.Groups))
 	}
 	page.LaggingGroups = groupsByLag(latest.Activity, laggingGroupsMax)
 	page.InternalTopics = ownership.Find(ctx, s.admin, ownership.Query{Topics: page.Info.TopicNames}).CountInternal()
@@ -110,6 +111,9 @@ func describeBroker(s *session, r *http.Request) (any, error) {
 	}
 	info := cluster.Brokers[at]
 	page := map[string]any{"info": info, "controller": cluster.Controller}
+	if info.StartedAt != nil {
+		page["uptimeSeconds"] = time.Since(*info.StartedAt).Seconds()
+	}
 	if info.Fenced || info.Unreachable {
 		return page, nil
 	}

@@ -41,7 +41,7 @@ func alterConfig(ctx context.Context, s *session, kind kmsg.ConfigResourceType, 
 		change = admin.ConfigChange{Key: req.Key, Value: value}
 	}
 	names, changes := []string{req.Name}, []admin.ConfigChange{change}
-	risks := s.admin.FindDataLoss(ctx, kind, names, changes)
+	risks := append(s.admin.FindDataLoss(ctx, kind, names, changes), s.admin.FindLockout(changes)...)
 	if kind == kmsg.ConfigResourceTypeTopic {
 		risks = append(risks, ownership.Risks(ownership.FindConfigConflicts(ctx, s.admin, names, changes))...)
 	}

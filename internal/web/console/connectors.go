@@ -11,30 +11,39 @@ import (
 	"github.com/moldau/moldau/internal/client/admin"
 )
 
-type connectorRow struct {
-	admin.ConnectorStatus
-	System admin.ConnectorSystem `json:"system"`
-	Lag    *int64                `json:"lag,omitempty"`
+func connectorSystems() []admin.ConnectorSystem {
+	return []admin.ConnectorSystem{admin.Postgres, admin.Iceberg, admin.Hooks, admin.Pipes, admin.Deliveries}
 }
 
 // listConnectors returns the status of all connectors, including the workers of `moldau run`. If the
 // reports of only some systems can be read, it returns those.
 func listConnectors(s *session, r *http.Request) (any, error) {
-	rows := []connectorRow{}
+	rows := []admin.ConnectorDescription{}
 	var failure error
-	systems := []admin.ConnectorSystem{admin.Postgres, admin.Iceberg, admin.Hooks, admin.Pipes, admin.Deliveries}
-	for _, system := range systems {
-		connectors, err := s.admin.ListConnectors(r.Context(), system, time.Now())
+	for _, system := range connectorSystems() {
+		connectors, err := describeConnectors(r, s.admin, system)
 		failure = cmp.Or(failure, err)
-		for _, status := range connectors {
-			rows = append(rows, connectorRow{status, system, status.Lag()})
-		}
+		rows = append(rows, connectors...)
 	}
 	switch {
-	case len(rows) == 0:
-		return rows, failure
 	case failure == nil || errors.Is(failure, kerr.TopicAuthorizationFailed): // as other lists omit what is denied
 		return rows, nil
+	case len(rows) == 0:
+		return rows, failure
 	}
 	return incompleteList{rows: rows, warning: failure.Error()}, nil
+}
+
+// describeConnectors measures no lag with the parameter brief.
+func describeConnectors(
+	r *http.Request, cl *admin.Client, system admin.ConnectorSystem,
+) (rows []admin.ConnectorDescription, err error) {
+	if r.FormValue("brief") == "" {
+		return cl.DescribeConnectors(r.Context(), system, "" /* name */, time.Now())
+	}
+	reports, err := cl.ListConnectors(r.Context(), system, time.Now())
+	for _, report := range reports {
+		rows = append(rows, report.Describe(system))
+	}
+	return rows, err
 }

@@ -3,7 +3,6 @@ package console
 import (
 	"cmp"
 	"context"
-	"maps"
 	"net/http"
 	"slices"
 	"time"
@@ -11,87 +10,70 @@ import (
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/client/ownership"
 	"github.com/moldau/moldau/internal/client/queue"
+	"github.com/moldau/moldau/internal/proto/connectorname"
 )
 
-// groupRow is a group with its topics and lag in the latest sample. A session periodically samples
-// an admin.Activity, which holds the offsets of all partitions and the committed offsets by group.
-// DeletedUnread counts the records that were deleted before the group read them.
+// groupRow is a group with its lag in some topics, from the latest of the session's periodic samples.
 type groupRow struct {
 	admin.GroupSummary
-	Topics        []string `json:"topics"`
-	Lag           *int64   `json:"lag"` // nil if unknown
-	DeletedUnread int64    `json:"deletedUnreadRecords"`
-	IsLowerBound  bool     `json:"lagIsLowerBound"` // of Lag
+	Topics     []string `json:"topics"`
+	*admin.Lag          // nil without topics
 }
 
-func newGroupRow(g admin.GroupSummary, a admin.Activity) groupRow {
-	row := groupRow{GroupSummary: g, Topics: slices.Sorted(maps.Keys(a.Committed[g.Name]))}
-	if waiting, deleted, ok := a.Lag(g.Name); ok && len(row.Topics) > 0 {
-		row.Lag = &waiting
-		row.DeletedUnread = deleted
-		row.IsLowerBound = a.LacksCommits(g.Name)
+func newGroupRow(g admin.GroupSummary, topics []string, a admin.Activity) groupRow {
+	row := groupRow{GroupSummary: g, Topics: topics}
+	if len(topics) > 0 {
+		row.Lag = new(a.Lag(g.Name, topics, false /* startsAtOldest */))
 	}
 	return row
+}
+
+// isBookkeeping reports whether a group reads nothing, so that lists omit it.
+func isBookkeeping(group string) bool {
+	return queue.IsRedriveGroup(group) || connectorname.IsBookkeepingGroup(group)
 }
 
 // groupsByLag returns the groups that are furthest behind, at most limit of them. Those that have missed
 // records come first.
 func groupsByLag(a admin.Activity, limit int) []groupRow {
 	rows := []groupRow{}
-	for name := range a.Committed {
-		if row := newGroupRow(admin.GroupSummary{Name: name}, a); row.Lag != nil {
+	for name := range a.Groups {
+		if row := newGroupRow(admin.GroupSummary{Name: name}, a.TopicsOf(name), a); row.Lag != nil {
 			rows = append(rows, row)
 		}
 	}
 	slices.SortFunc(rows, func(x, y groupRow) int {
-		return cmp.Or(cmp.Compare(y.DeletedUnread, x.DeletedUnread), cmp.Compare(*y.Lag, *x.Lag),
+		return cmp.Or(cmp.Compare(y.DeletedUnread, x.DeletedUnread), cmp.Compare(y.Records, x.Records),
 			cmp.Compare(x.Name, y.Name))
 	})
 	return rows[:min(len(rows), limit)]
 }
 
-// groupInTopic returns a group with only its lag in one topic.
-func groupInTopic(g admin.GroupSummary, topic string, a admin.Activity) groupRow {
-	a.Committed = map[string]admin.Offsets{g.Name: {topic: a.Committed[g.Name][topic]}}
-	return newGroupRow(g, a)
-}
-
-// largestLags returns the largest lag that a group has in each consumed topic. It is nil if the lag of one
-// of the groups is unknown.
-func largestLags(a admin.Activity) map[string]*int64 {
-	largest := map[string]*int64{}
-	for name, topics := range a.Committed {
-		for topic := range topics {
-			records := groupInTopic(admin.GroupSummary{Name: name}, topic, a).Lag
-			before, isSeen := largest[topic]
-			if !isSeen || records == nil || (before != nil && *records > *before) {
-				largest[topic] = records
+// largestLags returns the largest lag that a group has in each consumed topic. It is a lower bound if that of any is.
+func largestLags(a admin.Activity) map[string]*admin.Lag {
+	largest := map[string]*admin.Lag{}
+	for name := range a.Groups {
+		for _, topic := range a.TopicsOf(name) {
+			lag := a.Lag(name, []string{topic}, false /* startsAtOldest */)
+			before := cmp.Or(largest[topic], &admin.Lag{})
+			largest[topic] = &admin.Lag{
+				Records:      max(before.Records, lag.Records),
+				IsLowerBound: before.IsLowerBound || lag.IsLowerBound,
 			}
 		}
 	}
 	return largest
 }
 
-// lacksCommitsIn returns the topics whose largest lag is a lower bound.
-func lacksCommitsIn(a admin.Activity) map[string]bool {
-	topics := map[string]bool{}
-	for name, committed := range a.Committed {
-		for topic := range committed {
-			topics[topic] = topics[topic] || groupInTopic(admin.GroupSummary{Name: name}, topic, a).IsLowerBound
-		}
-	}
-	return topics
-}
-
 func listGroups(s *session, r *http.Request) (any, error) {
 	groups, err := s.admin.ListGroups(r.Context(), nil /* states */, nil /* types */)
-	groups = slices.DeleteFunc(groups, func(g admin.GroupSummary) bool { return queue.IsRedriveGroup(g.Name) })
+	groups = slices.DeleteFunc(groups, func(g admin.GroupSummary) bool { return isBookkeeping(g.Name) })
 	latest := s.history.latest(r.Context())
 	rows := make([]groupRow, len(groups))
 	for i, g := range groups {
-		rows[i] = newGroupRow(g, latest.Activity)
+		rows[i] = newGroupRow(g, latest.TopicsOf(g.Name), latest.Activity)
 	}
-	return listResult(rows, err)
+	return latest.listResult(rows, err)
 }
 
 func describeGroup(s *session, r *http.Request) (any, error) {
@@ -138,7 +120,7 @@ func previewReset(ctx context.Context, s *session, req resetQuery) (any, error) 
 		return nil, err
 	}
 	queue.CountRedriven(ctx, s.admin, req.Name, changes)
-	return map[string]any{"changes": changes, "warning": ownership.WarnOfSeek(ctx, s.admin, req.Name)}, nil
+	return map[string]any{"changes": changes, "warning": ownership.WarnOfSeek(ctx, s.admin, req.Name, changes)}, nil
 }
 
 type reset struct {

@@ -2,6 +2,7 @@ package console
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"math"
 	"slices"
@@ -9,7 +10,6 @@ import (
 	"time"
 
 	"github.com/moldau/moldau/internal/client/admin"
-	"github.com/moldau/moldau/internal/client/queue"
 )
 
 const (
@@ -77,11 +77,11 @@ func newHistory() *history {
 // sample records one sample and returns the time until the next. The first ones follow quickly, so
 // that the charts appear. In a large cluster, sampling takes at most a tenth of the time.
 func (h *history) sample(ctx context.Context, cl *admin.Client, withSizes bool) time.Duration {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout/2)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	start := time.Now()
 	activity, _ := cl.ReadActivity(ctx, withSizes) // a failure leaves a gap, and the pages report its cause
-	maps.DeleteFunc(activity.Committed, func(group string, _ admin.Offsets) bool { return queue.IsRedriveGroup(group) })
+	maps.DeleteFunc(activity.Groups, func(group string, _ admin.Progress) bool { return isBookkeeping(group) })
 	// traffic holds the request counters of each broker.
 	traffic := sampleTraffic(ctx, cl, activity)
 	h.mu.Lock()
@@ -94,6 +94,9 @@ func (h *history) sample(ctx context.Context, cl *admin.Client, withSizes bool) 
 	const quickSamples = 4
 	if h.mu.attempts < quickSamples {
 		return time.Second
+	}
+	if len(activity.SilentLeaders()) > 0 { // the time has gone into waiting, and not into work
+		return sampleInterval
 	}
 	// The same loop rechecks the user's credentials, which is due every recheckInterval.
 	return min(max(sampleInterval, 10*time.Since(start)), recheckInterval)
@@ -170,19 +173,19 @@ func measure(before, after admin.Activity, seconds float64) map[seriesKey]float6
 			addRate(written, topic, number, before.Sizes[p.Leader], after.Sizes[p.Leader])
 		}
 	}
-	for group, committed := range after.Committed {
-		for topic, partitions := range committed {
+	for group, progress := range after.Groups {
+		for topic, partitions := range progress.Next {
 			for number := range partitions {
-				addRate(consumed, topic, number, before.Committed[group], committed)
+				addRate(consumed, topic, number, before.Groups[group].Next, progress.Next)
 			}
 		}
-		if records, _, ok := after.Lag(group); ok {
-			add(lag, group, float64(records))
+		if behind := after.GroupLag(group); !behind.IsUnknown() {
+			add(lag, group, float64(behind.Records))
 		} else if group != "" { // the empty name is the key of the total
 			values[seriesKey{lag, group}] = math.NaN()
 		}
 	}
-	hasAllGroups := func(a admin.Activity) bool { return a.Committed != nil && !a.LacksGroups }
+	hasAllGroups := func(a admin.Activity) bool { return a.Groups != nil && !a.LacksGroups }
 	for m, known := range map[metric]bool{
 		produced: before.Topics != nil && after.Topics != nil,
 		consumed: hasAllGroups(before) && hasAllGroups(after),
@@ -223,12 +226,22 @@ func (s snapshot) value(m metric, name string) *float64 {
 	return &v
 }
 
-// lacksCommits reports whether the lag of a group, or with an empty name the total, is a lower bound.
-func (s snapshot) lacksCommits(group string) bool {
+// isLowerBound reports whether the lag of a group, or with an empty name the total, is one.
+func (s snapshot) isLowerBound(group string) bool {
+	isOf := func(group string) bool { return s.GroupLag(group).IsLowerBound }
 	if group != "" {
-		return s.LacksCommits(group)
+		return isOf(group)
 	}
-	return slices.ContainsFunc(slices.Collect(maps.Keys(s.Committed)), s.LacksCommits)
+	return slices.ContainsFunc(slices.Collect(maps.Keys(s.Groups)), isOf)
+}
+
+// listResult is the function of that name for rows with figures of the sample. It says why some are missing.
+func (s snapshot) listResult(rows any, err error) (any, error) {
+	if silent := s.SilentLeaders(); err == nil && len(silent) > 0 {
+		const format = "some figures are missing, because broker %d has not reported its offsets"
+		return incompleteList{rows: rows, warning: fmt.Sprintf(format, silent[0])}, nil
+	}
+	return listResult(rows, err)
 }
 
 // view returns copies of the times and of one series for each metric. If there is no room for a new

@@ -17,8 +17,8 @@ import (
 // activity returns a cluster with one partition and one group. A negative end is unknown.
 func activity(end, committed int64) admin.Activity {
 	a := admin.Activity{
-		Topics:    kadm.TopicDetails{"t": {Partitions: kadm.PartitionDetails{0: {}}}},
-		Committed: map[string]admin.Offsets{"g": {"t": {0: committed}}},
+		Topics: kadm.TopicDetails{"t": {Partitions: kadm.PartitionDetails{0: {}}}},
+		Groups: map[string]admin.Progress{"g": {Next: admin.Offsets{"t": {0: committed}}}},
 	}
 	if end >= 0 {
 		a.End = admin.Offsets{"t": {0: end}}
@@ -158,17 +158,18 @@ func TestLagRankings(t *testing.T) {
 	var a admin.Activity
 	a.Start = admin.Offsets{"a": {0: 10}, "b": {0: 0}}
 	a.End = admin.Offsets{"a": {0: 100}, "b": {0: 500}}
-	a.Committed = map[string]admin.Offsets{
-		"current": {"a": {0: 100}},
-		"both":    {"a": {0: 60}, "b": {0: 0}},
-		"expired": {"a": {0: 5}},
+	a.Topics = kadm.TopicDetails{"a": activity(0, 0).Topics["t"], "b": activity(0, 0).Topics["t"]}
+	a.Groups = map[string]admin.Progress{
+		"current": {Next: admin.Offsets{"a": {0: 100}}},
+		"both":    {Next: admin.Offsets{"a": {0: 60}, "b": {0: 0}}},
+		"expired": {Next: admin.Offsets{"a": {0: 5}}},
 	}
 	ranked := groupsByLag(a, 2 /* limit */)
-	if len(ranked) != 2 || ranked[0].Name != "expired" || *ranked[1].Lag != 540 {
+	if len(ranked) != 2 || ranked[0].Name != "expired" || ranked[1].Records != 540 {
 		t.Errorf("the groups are %+v", ranked)
 	}
-	if lags := largestLags(a); *lags["a"] != 90 || *lags["b"] != 500 {
-		t.Errorf("the lags are %d and %d", *lags["a"], *lags["b"])
+	if lags := largestLags(a); lags["a"].Records != 90 || lags["b"].Records != 500 {
+		t.Errorf("the lags are %+v and %+v", lags["a"], lags["b"])
 	}
 }
 
@@ -182,7 +183,7 @@ func TestTimeTicksAreRoundInTheirZone(t *testing.T) {
 
 func TestLagOfUnnamedGroupCountsOnce(t *testing.T) {
 	a := activity(100, 30)
-	a.Committed = map[string]admin.Offsets{"": a.Committed["g"]}
+	a.Groups = map[string]admin.Progress{"": a.Groups["g"]}
 	if got := measure(a, a, 1 /* seconds */)[totalOf(lag)]; got != 70 {
 		t.Errorf("the total lag is %v, want 70", got)
 	}

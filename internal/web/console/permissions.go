@@ -59,6 +59,7 @@ func (c *Console) listActions(name string) map[string]action {
 		"describeClusterConfigs": viewing(onCluster(access.DescribeConfigs)),
 		"alterCluster":           changing(onCluster(access.Alter)),
 		"alterClusterConfigs":    changing(onCluster(access.AlterConfigs)),
+		"readConnectors":         {anyOf: readStatusTopics()},
 
 		"createTopic":          changingWithEither(onAnyTopic(access.Create), onCluster(access.Create)),
 		"undeleteTopic":        changing(onCluster(access.Alter), onAnyTopic(access.Write)),
@@ -91,6 +92,13 @@ func (c *Console) listActions(name string) map[string]action {
 		}
 	}
 	return actions
+}
+
+func readStatusTopics() (permissions []wire.Permission) {
+	for _, system := range connectorSystems() {
+		permissions = append(permissions, permissionOn(access.Topic, system.StatusTopic(), access.Read))
+	}
+	return permissions
 }
 
 // topicOfSubject returns the topic whose ACLs apply to a subject.

@@ -30,7 +30,7 @@ func TestReadOnlyMode(t *testing.T) {
 	b := startBroker(t, "moldau.console.read.only=true")
 	for route := range b.console.sessionRoutes() {
 		switch {
-		case route == "POST /api/topic/records":
+		case route == "POST /api/topic/records" || route == "POST /api/topic/download":
 			b.expect(404, route, `{"name":"missing","from":"end"}`)
 		case strings.HasPrefix(route, "GET "):
 			if !onlyReads(route) {
@@ -46,7 +46,7 @@ func TestReadOnlyMode(t *testing.T) {
 	if text, _ := b.expect(200, "GET /api/topics", ""); text != "[]\n" {
 		t.Errorf("the topics are %s", text)
 	}
-	const want = "describeCluster describeClusterConfigs describeTopicConfigs readRecords"
+	const want = "describeCluster describeClusterConfigs describeTopicConfigs readConnectors readRecords"
 	if got := b.offeredActions("t"); got != want {
 		t.Errorf("the console offers %q, want %q", got, want)
 	}

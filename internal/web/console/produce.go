@@ -82,7 +82,7 @@ func (c *Console) produce(ctx context.Context, s *session, req newRecord) (any, 
 	defer context.AfterFunc(ctx, producer.Close)() // a record in flight ignores its context
 	err = producer.ProduceSync(ctx, r).FirstErr()
 	if err != nil && ctx.Err() != nil {
-		return nil, errors.New("the broker has not responded; the record may or may not have been written")
+		return nil, context.DeadlineExceeded
 	}
 	if err != nil {
 		return nil, s.admin.ExplainInvalidRecord(ctx, req.Name, admin.TranslateFor(err, req.Name))

@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/client/queue"
 )
 
@@ -35,34 +34,6 @@ func (c *Console) describeQueue(s *session, r *http.Request) (any, error) {
 	}
 	defer release()
 	return queue.Describe(r.Context(), s.admin, r.FormValue("name"), time.Now(), describeCountBudget)
-}
-
-// restrictToDeadLetters limits a scan of a dead-letter topic to the dead letters of a queue that no
-// redrive has passed yet.
-func restrictToDeadLetters(ctx context.Context, cl *admin.Client, name string, scan *admin.Scan[record]) error {
-	current, err := queue.FindDeadLetters(ctx, cl, queue.Queue{Name: name, DeadLetterTopic: scan.Topic})
-	if err != nil {
-		return err
-	}
-	for partition, r := range scan.Ranges {
-		r.Start = max(r.Start, current.Offsets[partition].Start)
-		scan.Ranges[partition] = r
-	}
-	match := scan.Match
-	scan.Match = func(r admin.Record) (record, bool) {
-		origin, isOwn := queue.DeadLetterOrigin(r, name)
-		// A very large record is read without some or all of its headers, so it may be a dead
-		// letter of the queue although the headers do not say so.
-		if !isOwn && r.IsComplete() {
-			return record{}, false
-		}
-		out, ok := match(r)
-		if isOwn {
-			out.Origin = queue.NewLetterOrigin(origin)
-		}
-		return out, ok
-	}
-	return nil
 }
 
 // redriveQuery asks for a redrive, which makes the dead letters of a queue deliverable again.

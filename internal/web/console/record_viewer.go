@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/client/recordjson"
 	"github.com/moldau/moldau/internal/kit/fair"
 )
@@ -84,13 +85,19 @@ func (c *Console) newRecordViewer(s *session, q recordQuery) (_ *recordViewer, e
 	return v, nil
 }
 
-// match converts r, and reports whether it passes the query's filters, which see all of it. A record
-// that is too large for a filter passes it, because it may match.
-func (v *recordViewer) match(ctx context.Context, r admin.Record) (record, bool, error) {
-	if err := ctx.Err(); err != nil {
-		return record{}, false, err
+// match reports whether r belongs to the selection and passes the query's filters, which see all of it. A record that
+// is too large for a filter passes it, because it may match. out lacks what show adds.
+func (v *recordViewer) match(
+	ctx context.Context, selected selection, r admin.Record,
+) (out record, decoded recordjson.Record, passes bool, err error) {
+	if err := ctx.Err(); err != nil || !selected.times.Contains(int64(r.Timestamp)) {
+		return out, decoded, false, err
 	}
-	out := record{Partition: r.Partition, Offset: int64(r.Offset), Timestamp: int64(r.Timestamp), Headers: []header{}}
+	out = record{Partition: r.Partition, Offset: int64(r.Offset), Timestamp: int64(r.Timestamp), Headers: []header{}}
+	out.isTransactional = r.IsTransactional
+	if v.query.Queue != "" && !matchDeadLetter(r, v.query.Queue, &out) {
+		return out, decoded, false, nil
+	}
 	if r.TooLarge {
 		out.Key = &field{
 			Format: "omitted",
@@ -98,13 +105,13 @@ func (v *recordViewer) match(ctx context.Context, r admin.Record) (record, bool,
 		}
 		out.Value = out.Key
 		out.Truncated = true
-		return out, true, nil
+		return out, decoded, true, nil
 	}
 	if v.key != nil && !v.matchKey(ctx, r) {
-		return record{}, false, nil
+		return out, decoded, false, nil
 	}
-	decoded := v.decoder.Skim(ctx, r.ToKafka(v.query.Name))
-	passes, err := v.search.Match(ctx, decoded)
+	decoded = v.decoder.Skim(ctx, r.ToKafka(v.query.Name))
+	passes, err = v.search.Match(ctx, decoded)
 	if passes {
 		passes, err = v.applyExpressions(ctx, decoded, &out)
 	}
@@ -112,11 +119,17 @@ func (v *recordViewer) match(ctx context.Context, r admin.Record) (record, bool,
 	if !passes && isUndecoded {
 		v.undecoded.Add(1)
 	}
-	if !passes || err != nil {
-		return record{}, false, err
+	return out, decoded, passes && err == nil, err
+}
+
+// matchDeadLetter reports whether r may be a dead letter of a queue. A very large record is read without some or all of
+// its headers, so it may be one although they do not say so.
+func matchDeadLetter(r admin.Record, name string, out *record) bool {
+	origin, isOwn := queue.DeadLetterOrigin(r, name)
+	if isOwn {
+		out.Origin = queue.NewLetterOrigin(origin)
 	}
-	v.show(decoded.Complete(), &out)
-	return out, true, nil
+	return isOwn || !r.IsComplete()
 }
 
 // matchKey reports whether r has the query's key. It counts a key that cannot be compared as undecoded.
@@ -189,11 +202,6 @@ func (v *recordViewer) show(r recordjson.Record, out *record) {
 	for _, h := range headers[:min(len(headers), headersMax)] {
 		key := show(recordjson.Detect([]byte(h.Key)), headerLimit)
 		out.Headers = append(out.Headers, header{key.Text, show(recordjson.Detect(h.Value), headerLimit)})
-	}
-	// out.Line is the whole record as one line of JSON, which is too large to send for a truncated
-	// one.
-	if !out.Truncated {
-		out.Line = string(r.AppendLine(nil))
 	}
 }
 

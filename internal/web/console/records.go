@@ -26,9 +26,9 @@ const (
 type recordQuery struct {
 	Name      string
 	Partition *int32 // nil: all
-	// From is a position such as "start", "end", an offset or "@" and a time. "end" reads backward,
-	// and the others forward.
+	// From is a position, as for admin.ParsePosition. "end" reads backward, and the others only with Backward.
 	From                   string
+	Backward               bool
 	Search                 string   // a part of the key, the value or a header, in any case
 	Filter                 string   // an expression, as for recordjson.NewFilter
 	Columns                []string // expressions
@@ -48,6 +48,8 @@ type recordQuery struct {
 	// After, with From "end", selects the records from these offsets on. A live tail passes the Ends of
 	// the previous page, and so skips records if it cannot keep up.
 	After map[int32]int64
+	// TopicID is that of the page whose Remaining or Ends the query has.
+	TopicID string
 }
 
 type recordPage struct {
@@ -55,6 +57,8 @@ type recordPage struct {
 	Remaining map[int32]admin.OffsetRange `json:"remaining"`
 	Ends      map[int32]int64             `json:"ends"`
 	Scanned   int64                       `json:"scanned"`
+	TopicID   string                      `json:"topicId"`
+	From      string                      `json:"from"` // for the next page
 	// Undecoded counts the scanned records that a filter has omitted without seeing their decoded key or value.
 	Undecoded int64    `json:"undecoded"`
 	Warnings  []string `json:"warnings"` // about partitions that could not be read
@@ -73,7 +77,6 @@ type record struct {
 	Truncated bool     `json:"truncated"`
 	Unchecked bool     `json:"unchecked,omitempty"` // it exceeds the limits of filtering, or the filter cannot test it
 	Columns   []string `json:"columns,omitempty"`
-	Line      string   `json:"line,omitempty"` // the JSON form of the record, unless it is truncated
 
 	// Transaction is the result of FindTxnState, if the query includes uncommitted records.
 	Transaction     string `json:"transaction,omitempty"`
@@ -107,43 +110,33 @@ func (c *Console) readRecords(ctx context.Context, s *session, q recordQuery) (a
 
 // scanPage reads the next page of the partitions that q names.
 func scanPage(ctx context.Context, s *session, q recordQuery, viewer *recordViewer) (*recordPage, error) {
-	from, err := admin.ParsePosition(q.From, time.Now())
+	page := recordPage{Warnings: []string{}, Ends: map[int32]int64{}}
+	selected, err := selectRecords(ctx, s.admin, q, &page)
 	if err != nil {
-		return nil, invalidf("%v", err)
+		return nil, err
 	}
 	ctx, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
 	scan := admin.Scan[record]{
 		Topic:     q.Name,
-		Backward:  from == admin.Position{Kind: admin.PositionEnd},
-		Isolation: admin.ReadCommitted,
+		Ranges:    selected.ranges,
+		Backward:  selected.isBackward,
+		Isolation: selected.isolation,
 		Limit:     pageRecords,
 		Budget:    scanBudget, // the scan then returns what it has found
 		Match: func(r admin.Record) (record, bool) {
-			out, passes, err := viewer.match(ctx, r)
+			out, decoded, passes, err := viewer.match(ctx, selected, r)
 			if err != nil {
 				abort(invalidf("cannot filter offset %d of partition %d: %v", r.Offset, r.Partition, err))
 			}
-			out.isTransactional = r.IsTransactional
+			if passes && !r.TooLarge {
+				viewer.show(decoded.Complete(), &out)
+			}
 			return out, passes
 		},
 	}
-	if q.Uncommitted {
-		scan.Isolation = admin.ReadUncommitted
-	}
 	if q.Full {
 		scan.Limit = 1
-	}
-	page := recordPage{Warnings: []string{}, Ends: map[int32]int64{}}
-	// A partition without a leader keeps its previous end, so that a live tail continues there.
-	maps.Copy(page.Ends, q.After)
-	if scan.Ranges, err = selectRanges(ctx, s.admin, q, from, scan.Backward, scan.Isolation, &page); err != nil {
-		return nil, err
-	}
-	if q.Queue != "" {
-		if err := restrictToDeadLetters(ctx, s.admin, q.Queue, &scan); err != nil {
-			return nil, err
-		}
 	}
 	result := admin.ScanRecords(ctx, s.admin, scan)
 	if ctx.Err() != nil { // a record that was not checked must not count as read
@@ -175,57 +168,6 @@ func markUncommitted(ctx context.Context, cl *admin.Client, q recordQuery, recor
 		}
 		return r
 	})
-}
-
-// selectRanges returns the offsets that a query reads. It sets the page's Ends, and adds a warning for
-// each partition without a leader.
-func selectRanges(
-	ctx context.Context,
-	cl *admin.Client,
-	q recordQuery,
-	from admin.Position,
-	backward bool,
-	isolation int8,
-	page *recordPage,
-) (map[int32]admin.OffsetRange, error) {
-	details, err := cl.TopicDetails(ctx, q.Name)
-	if err != nil {
-		return nil, err
-	}
-	if err := checkPartition(details[q.Name], q.Partition); err != nil {
-		return nil, err
-	}
-	partitions := map[string][]int32{}
-	for _, p := range details[q.Name].Partitions.Sorted() {
-		switch {
-		case q.Partition != nil && *q.Partition != p.Partition:
-		case p.Leader < 0:
-			page.Warnings = append(page.Warnings, fmt.Sprintf("Partition %d has no leader.", p.Partition))
-		default:
-			partitions[q.Name] = append(partitions[q.Name], p.Partition)
-		}
-	}
-	bounds, err := cl.FetchOffsetBounds(ctx, partitions, isolation)
-	if err != nil {
-		return nil, err
-	}
-	starts := bounds.Start
-	if !backward && q.Remaining == nil {
-		if starts, err = cl.ResolvePosition(ctx, from, partitions, bounds); err != nil {
-			return nil, err
-		}
-	}
-	ranges := map[int32]admin.OffsetRange{}
-	for p, end := range bounds.End[q.Name] {
-		r := admin.OffsetRange{Start: max(starts[q.Name][p], q.After[p]), End: end}
-		if q.Remaining != nil {
-			r = q.Remaining[p]
-		}
-		// The browser has supplied Remaining and After, and the log may have changed since.
-		ranges[p] = admin.OffsetRange{Start: max(r.Start, bounds.Start[q.Name][p]), End: min(r.End, end)}
-		page.Ends[p] = end
-	}
-	return ranges, nil
 }
 
 // checkPartition returns an error if partition is not nil and does not exist.

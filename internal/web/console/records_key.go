@@ -41,7 +41,7 @@ func scanForKey(ctx context.Context, s *session, q recordQuery, viewer *recordVi
 	if err != nil {
 		return nil, err
 	}
-	page.Restarted = q.KeyProgress != nil
+	page.Restarted = page.Restarted || q.KeyProgress != nil
 	page.KeyProgress = &keyProgress{Scope: scope.String()}
 	return page, nil
 }

@@ -44,24 +44,36 @@ func (c *Console) routes() http.Handler {
 				return nil, err
 			}
 			defer s.requests.Done()
-			if c.opt.Config.ReadOnly && !onlyReads(pattern) {
+			switch {
+			case !isMeantFor(r, s.user):
+				return nil, errOtherLogin
+			case onlyReads(pattern):
+				return handle(s, r)
+			case c.opt.Config.ReadOnly:
 				return nil, errReadOnly
 			}
-			return handle(s, r)
+			judge := s.changes.Watch()
+			result, err := handle(s, r)
+			if errors.Is(err, admin.ErrNoEffect) {
+				return map[string]string{"noEffect": err.Error()}, nil
+			}
+			return result, judge(err)
 		}))
 	}
 	mux.HandleFunc("/", http.NotFound) // instead of 405 for a path that exists with another method
 	return mux
 }
 
-// recordsRoute reads records. It is a POST only because the offset ranges from which a query
+// These routes read records. They are POSTs only because the offset ranges from which a query
 // continues are too long for a URL.
-const recordsRoute = "POST /api/topic/records"
+const (
+	recordsRoute  = "POST /api/topic/records"
+	downloadRoute = "POST /api/topic/download"
+)
 
-// onlyReads reports whether a route is available in read-only mode. Any POST route other than
-// recordsRoute counts as a change.
+// onlyReads reports whether a route is available in read-only mode. Any other POST route counts as a change.
 func onlyReads(pattern string) bool {
-	return strings.HasPrefix(pattern, "GET ") || pattern == recordsRoute
+	return strings.HasPrefix(pattern, "GET ") || pattern == recordsRoute || pattern == downloadRoute
 }
 
 var errReadOnly = statusError{http.StatusForbidden,
@@ -94,6 +106,7 @@ func (c *Console) sessionRoutes() map[string]func(*session, *http.Request) (any,
 		"POST /api/topic/partitions": withBody(addPartitions),
 		"POST /api/topic/trim":       withBody(trimTopic),
 		recordsRoute:                 withBody(c.readRecords),
+		downloadRoute:                withBody(c.downloadRecords),
 		"POST /api/topic/replicas":   withBody(changeReplicas),
 		"POST /api/topic/produce":    withBody(c.produce),
 
@@ -265,6 +278,9 @@ func statusOf(err error) int {
 	}
 	if _, ok := errors.AsType[riskError](err); ok {
 		return http.StatusConflict
+	}
+	if errors.Is(err, admin.ErrUnknownOutcome) {
+		return http.StatusGatewayTimeout
 	}
 	if e, ok := errors.AsType[*admin.Error](err); ok && e.Err == nil { // a refusal by package admin itself
 		return http.StatusBadRequest

@@ -179,8 +179,8 @@ func TestBinaryData(t *testing.T) {
 func TestLagAfterRetention(t *testing.T) {
 	a := activity(100, 10)
 	a.Start = admin.Offsets{"t": {0: 60}}
-	if waiting, deleted, _ := a.Lag("g"); waiting != 40 || deleted != 50 {
-		t.Errorf("%d records are waiting and %d were deleted unread, want 40 and 50", waiting, deleted)
+	if lag := a.GroupLag("g"); lag.Records != 40 || lag.DeletedUnread != 50 {
+		t.Errorf("the lag is %+v, want 40 records and 50 deleted unread", lag)
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/sr"
 
+	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/client/recordjson"
 	"github.com/moldau/moldau/internal/client/schemas"
 	"github.com/moldau/moldau/internal/schemaformat"
@@ -81,6 +82,9 @@ func registryError(err error) error {
 	return statusError{response.StatusCode, err}
 }
 
+// changeError is registryError for a change, which the session's Kafka client does not see.
+func changeError(err error) error { return registryError(admin.DoubtIfUnanswered(err)) }
+
 // subjectSummary describes the latest version of a subject. It may have only the name.
 type subjectSummary struct {
 	Name    string `json:"name"`
@@ -122,18 +126,18 @@ func (c *Console) listSubjects(s *session, r *http.Request) (any, error) {
 
 type subjectPage struct {
 	Name          string         `json:"name"`
-	Versions      []int          `json:"versions"`
+	Versions      []int32        `json:"versions"`
 	Compatibility string         `json:"compatibility"` // empty if it cannot be read
 	Shown         *schemaVersion `json:"shown"`
 	Diff          string         `json:"diff"` // unified, from the compared version to the shown one
 }
 
 type schemaVersion struct {
-	Version    int                  `json:"version"`
-	ID         int                  `json:"id"`
-	Type       string               `json:"type"`
-	Text       string               `json:"text"` // on several lines
-	References []sr.SchemaReference `json:"references"`
+	Version    int32                    `json:"version"`
+	ID         int32                    `json:"id"`
+	Type       schemaformat.Type        `json:"type"`
+	Text       string                   `json:"text"` // on several lines
+	References []schemaformat.Reference `json:"references"`
 }
 
 // withReferences returns the text below a line for each reference, because two versions may differ
@@ -164,7 +168,8 @@ func describeSubject(s *session, r *http.Request) (any, error) {
 		version = strconv.Itoa(found.Version)
 	}
 	var err error
-	if page.Versions, err = s.subjects.SubjectVersions(ctx, page.Name); err != nil {
+	page.Versions, err = schemas.NewClient(s.subjects).VersionNumbers(ctx, page.Name, false /* withDeleted */)
+	if err != nil {
 		return nil, registryError(err)
 	}
 	const latest = "-1"
@@ -208,19 +213,19 @@ func findSchema(ctx context.Context, cl *sr.Client, id, preferred string) (sr.Su
 }
 
 func fetchVersion(ctx context.Context, cl *sr.Client, subject, version string) (*schemaVersion, error) {
-	number, err := strconv.Atoi(version)
+	number, err := strconv.ParseInt(version, 10, 32)
 	if err != nil {
 		return nil, invalidf("invalid version %.40q", version)
 	}
-	found, err := cl.SchemaByVersion(ctx, subject, number)
+	found, err := schemas.NewClient(cl).Version(ctx, subject, int32(number))
 	if err != nil {
 		return nil, registryError(err)
 	}
 	return &schemaVersion{
-		Version:    found.Version,
+		Version:    found.Number,
 		ID:         found.ID,
-		Type:       found.Type.String(),
-		Text:       schemaformat.Indent(schemaformat.Type(found.Type.String()), found.Schema.Schema),
+		Type:       found.Language(),
+		Text:       schemaformat.Indent(found.Language(), found.Text),
 		References: found.References,
 	}, nil
 }
@@ -240,7 +245,7 @@ func registerSchema(ctx context.Context, s *session, req newSchema) (any, error)
 	client := schemas.NewClient(s.subjects)
 	existing, _ := client.Find(ctx, req.Name, schema) // Register meets the same error, unless it needs no READ
 	version, err := client.Register(ctx, req.Name, schema, false /* normalize */)
-	return map[string]any{"id": version.ID, "version": version.Number, "isNew": existing == nil}, registryError(err)
+	return map[string]any{"id": version.ID, "version": version.Number, "isNew": existing == nil}, changeError(err)
 }
 
 type compatibilityChange struct {
@@ -256,7 +261,7 @@ func setCompatibility(ctx context.Context, s *session, req compatibilityChange) 
 		return nil, invalidf("the subject must not be empty")
 	}
 	change := schemas.Settings{Level: req.Level}
-	return nil, registryError(schemas.NewClient(s.subjects).ChangeSettings(ctx, req.Name, change, false /* force */))
+	return nil, changeError(schemas.NewClient(s.subjects).ChangeSettings(ctx, req.Name, change, false /* force */))
 }
 
 // deleteSubject deletes softly, so that existing records can still be decoded.
@@ -265,5 +270,5 @@ func deleteSubject(ctx context.Context, s *session, req named) (any, error) {
 		return nil, s.noSubjectsError()
 	}
 	_, err := schemas.NewClient(s.subjects).Delete(ctx, req.Name, 0 /* all versions */, false /* permanent */)
-	return nil, registryError(err)
+	return nil, changeError(err)
 }

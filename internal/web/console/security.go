@@ -68,7 +68,11 @@ func createACLs(ctx context.Context, s *session, req []admin.ACL) (any, error) {
 		}
 		acls = append(acls, acl)
 	}
-	return nil, s.admin.CreateACLs(ctx, acls)
+	created, err := s.admin.CreateACLs(ctx, acls)
+	if err == nil && created == 0 {
+		return nil, admin.NoEffectf("these ACLs exist already")
+	}
+	return created, err
 }
 
 func deleteACL(ctx context.Context, s *session, req admin.ACL) (any, error) {

@@ -28,6 +28,7 @@ type session struct {
 	options  []kgo.Opt
 	kafka    *kgo.Client
 	admin    *admin.Client
+	changes  admin.SentChanges
 	history  *history           // periodic samples for the charts
 	traffic  trafficWindows     // earlier readings of the brokers' request counters
 	schemas  recordjson.Schemas // nil without a registry
@@ -98,6 +99,7 @@ func (c *Console) startSessionLocked(l *login) (_ *session, err error) {
 			return c.dialer(l.mechanism).DialResponsive(ctx, network, address)
 		}),
 		kgo.SeedBrokers(c.opt.Advertised), kgo.ClientID("moldau-console"), kgo.DisableClientMetrics(),
+		kgo.WithHooks(&s.changes),
 		kgo.RetryTimeout(3*time.Second), kgo.RetryBackoffFn(func(int) time.Duration { return 250 * time.Millisecond }),
 		kgo.RequestTimeoutOverhead(5*time.Second), kgo.MetadataMinAge(250*time.Millisecond))
 	if s.kafka, err = kgo.NewClient(s.options...); err != nil {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"slices"
 	"strconv"
@@ -11,7 +12,6 @@ import (
 
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/client/ownership"
-	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/client/rebalance"
 	"github.com/moldau/moldau/internal/client/tieradmin"
 	"github.com/moldau/moldau/internal/client/undelete"
@@ -25,9 +25,8 @@ type topicRow struct {
 	admin.TopicSummary
 	admin.TopicUsage
 	ownership.Label
-	Rate         *float64 `json:"rate"`            // records per second
-	Lag          *int64   `json:"lag"`             // of the group that is furthest behind
-	IsLowerBound bool     `json:"lagIsLowerBound"` // of Lag
+	Rate       *float64 `json:"rate"` // records per second
+	*admin.Lag          // of the group that is furthest behind
 }
 
 func listTopics(s *session, r *http.Request) (any, error) {
@@ -41,7 +40,6 @@ func listTopics(s *session, r *http.Request) (any, error) {
 	// The brokers report their faulty replicas, which the metadata does not show.
 	replicas := s.admin.ReadReplicaHealth(r.Context(), details)
 	lags := largestLags(latest.Activity)
-	isLowerBound := lacksCommitsIn(latest.Activity)
 	owners := ownership.Find(r.Context(), s.admin, ownership.Query{Topics: details.Names()})
 	rows := make([]topicRow, 0, len(details))
 	for _, d := range details.Sorted() {
@@ -50,14 +48,13 @@ func listTopics(s *session, r *http.Request) (any, error) {
 			TopicUsage:   usage.Usage(d),
 			Label:        owners.Topics[d.Topic].Label(),
 			Lag:          lags[d.Topic],
-			IsLowerBound: isLowerBound[d.Topic],
 		}
 		if row.Owner.Kind != ownership.Cluster { // the console does not sample the rates of those
 			row.Rate = latest.value(produced, d.Topic)
 		}
 		rows = append(rows, row)
 	}
-	return rows, nil
+	return latest.listResult(rows, nil)
 }
 
 func describeTopic(s *session, r *http.Request) (any, error) {
@@ -80,37 +77,60 @@ func describeTopic(s *session, r *http.Request) (any, error) {
 		"topic":    topic,
 		"label":    owners.Topics[name].Label(),
 		"summary":  admin.SummarizeTopic(details[name], replicas),
-		"adding":   replicas.Adding(name),
+		"moves":    listMoves(r.Context(), s.admin, name, replicas),
 		"configs":  configs,
 		"tiers":    tiers,
 		"refusals": s.admin.TopicRefusals(r.Context(), details[name]),
 	}, nil
 }
 
-// countRecords takes the browser's offset from UTC in minutes, and reads tiered storage only on request.
-func countRecords(s *session, r *http.Request) (any, error) {
-	zone, _ := strconv.Atoi(r.FormValue("zone"))
-	return s.admin.CountOverTime(r.Context(), admin.CountQuery{
-		Topic:   r.FormValue("name"),
-		Until:   time.Now().In(time.FixedZone("", zone%(24*60)*60)),
-		IsLocal: r.FormValue("tiered") == "",
-	})
+// listMoves returns the reassignments of a topic by partition, as far as they can be listed.
+func listMoves(
+	ctx context.Context, cl *admin.Client, topic string, replicas admin.ReplicaHealth,
+) map[int32]admin.Reassignment {
+	moves := map[int32]admin.Reassignment{}
+	if len(replicas.Adding(topic)) == 0 {
+		return moves
+	}
+	all, _ := cl.ListReassignments(ctx) // the page is useful without them
+	for tp, move := range all {
+		if tp.Topic == topic {
+			moves[tp.Partition] = move
+		}
+	}
+	return moves
 }
 
-// listTopicGroups returns the groups that have committed offsets in a topic, with their lag in it.
+// countRecords takes the browser's offset from UTC in minutes, and optionally a range in Unix milliseconds. It reads
+// tiered storage only on request.
+func countRecords(s *session, r *http.Request) (any, error) {
+	minutes, _ := strconv.Atoi(r.FormValue("zone"))
+	zone := time.FixedZone("", minutes%(24*60)*60)
+	q := admin.CountQuery{Topic: r.FormValue("name"), Until: time.Now().In(zone), IsLocal: r.FormValue("tiered") == ""}
+	if span := r.FormValue("span"); span != "" {
+		var from, until int64
+		if _, err := fmt.Sscanf(span, "%d-%d", &from, &until); err != nil || from >= until {
+			return nil, invalidf("invalid range of times %.40q", span)
+		}
+		q.From = time.UnixMilli(from)
+		q.Until = time.UnixMilli(min(until, q.Until.UnixMilli())).In(zone)
+	}
+	return s.admin.CountOverTime(r.Context(), q)
+}
+
+// listTopicGroups returns the groups that have offsets or members in a topic, with their lag in it.
 func listTopicGroups(s *session, r *http.Request) (any, error) {
 	topic := r.FormValue("name")
 	activity := s.history.latest(r.Context()).Activity
 	groups, err := s.admin.ListGroups(r.Context(), nil /* states */, nil /* types */)
+	groups = slices.DeleteFunc(groups, func(g admin.GroupSummary) bool { return isBookkeeping(g.Name) })
 	rows := []groupRow{}
 	for _, g := range groups {
-		if activity.Committed[g.Name][topic] != nil {
-			rows = append(rows, groupInTopic(g, topic, activity))
+		if slices.Contains(activity.TopicsOf(g.Name), topic) {
+			rows = append(rows, newGroupRow(g, []string{topic}, activity))
 		}
 	}
-	isUnread := func(g admin.GroupSummary) bool {
-		return activity.Committed[g.Name] == nil && !queue.IsRedriveGroup(g.Name)
-	}
+	isUnread := func(g admin.GroupSummary) bool { return activity.Groups[g.Name].Next == nil }
 	if err == nil && slices.ContainsFunc(groups, isUnread) {
 		return incompleteList{rows: rows, warning: "the offsets of some groups are not known at the moment"}, nil
 	}
@@ -122,6 +142,8 @@ type newTopic struct {
 	Partitions  int32 // 0: the broker's default
 	Replication int16 // 0: the broker's default
 	Configs     map[string]string
+	// RetentionTime and RetentionSize need a unit. They are empty for the broker's default.
+	RetentionTime, RetentionSize string
 }
 
 func createTopic(ctx context.Context, s *session, req newTopic) (any, error) {
@@ -136,6 +158,21 @@ func createTopic(ctx context.Context, s *session, req newTopic) (any, error) {
 			return nil, err
 		}
 		o.Configs[key] = &value
+	}
+	for _, f := range []struct{ label, key, text string }{
+		{"retention time", "retention.ms", req.RetentionTime},
+		{"size per partition", "retention.bytes", req.RetentionSize},
+	} {
+		value, err := admin.ParseQuantity(f.label, f.key, f.text)
+		switch {
+		case err != nil:
+			return nil, err
+		case value == "":
+		case o.Configs[f.key] != nil:
+			return nil, invalidf("the form sets %s twice", f.key)
+		default:
+			o.Configs[f.key] = &value
+		}
 	}
 	if _, err := s.admin.CreateTopics(ctx, []string{req.Name}, o); err != nil {
 		return nil, err
@@ -246,6 +283,9 @@ func changeReplicas(ctx context.Context, s *session, req replicaChange) (any, er
 	})
 	if err != nil {
 		return nil, err
+	}
+	if len(plan.Moves) == 0 && plan.Elections == 0 {
+		return nil, admin.NoEffectf("partition %d already has these replicas", req.Partition)
 	}
 	if err := req.require(plan.Risks); err != nil {
 		return nil, err

@@ -11,7 +11,8 @@ import (
 
 type transactionRow struct {
 	admin.TxnDescription
-	MayAbort bool `json:"mayAbort"`
+	AgeSeconds float64 `json:"age"` // by this broker's clock, because a browser's is often wrong
+	MayAbort   bool    `json:"mayAbort"`
 }
 
 // listTransactions returns the transactions that are open or ending.
@@ -32,7 +33,7 @@ func (c *Console) listTransactions(s *session, r *http.Request) (any, error) {
 	aborts := map[string]action{}
 	for _, t := range described {
 		if t.Started != nil { // it may have ended since it was listed
-			open = append(open, transactionRow{TxnDescription: t})
+			open = append(open, transactionRow{TxnDescription: t, AgeSeconds: max(time.Since(*t.Started), 0).Seconds()})
 			aborts[t.ID] = changing(permissionOn(access.TransactionalID, t.ID, access.Write))
 		}
 	}

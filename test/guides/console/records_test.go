@@ -231,6 +231,7 @@ func TestUnusualRecords(t *testing.T) {
 	b.see("int64 · 8 B", "-42", "..readable text")
 	b.inspect("binary")
 
+	b.fill("keyFormat", "int64")
 	dir := t.TempDir()
 	wait := b.page.Browser().Timeout(patience).WaitDownload(dir)
 	b.click("Download")

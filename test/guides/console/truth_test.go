@@ -233,7 +233,7 @@ func TestLagWithoutACommitIsALowerBound(t *testing.T) {
 	cl.createTopic("orders", 2, 1)
 	cl.produce(&kgo.Record{Topic: "orders", Partition: 0}, &kgo.Record{Topic: "orders", Partition: 1})
 	var offsets kadm.Offsets
-	offsets.AddOffset("orders", 0, 1, -1)
+	offsets.AddOffset("orders", 0, 0, -1)
 	must(t, cl.admin.CommitAllOffsets(t.Context(), "billing", offsets))
 	consumer := connect(t, node.Address, kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"),
 		kgo.Balancers(misspelling{kgo.RangeBalancer()}), kgo.DisableAutoCommit())
@@ -243,9 +243,9 @@ func TestLagWithoutACommitIsALowerBound(t *testing.T) {
 		}
 	})
 	b := openTab(t, "http://"+node.HTTP)
-	b.visit("/groups", "billing Stable classic orders at least 0")
-	b.visit("/topics", "at least 0")
-	b.visit("/group?name=billing", "Lag at least 0", "Records at least 0", "topics that do not exist", "ordres")
+	b.visit("/groups", "billing Stable classic orders at least 1")
+	b.visit("/topics", "at least 1")
+	b.visit("/group?name=billing", "Lag at least 1", "Records at least 1", "topics that do not exist", "ordres")
 	b.visit("/metrics", `moldau_group_uncommitted_partition{consumergroup="billing",topic="orders",partition="1"} 1`)
 }
 

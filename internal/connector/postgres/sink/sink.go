@@ -404,8 +404,9 @@ func (s *Sink) writeMetrics(w *metric.Writer) {
 		w.Counter("moldau_pg_sink_dead_letters_total", "Records that went to moldau_dead_letters.", t.DeadLetters,
 			s.runner.Labels("topic", t.Topic)...)
 	}
+	state, _ := s.runner.State()
 	for _, t := range tables {
-		if t.Lag != nil {
+		if t.Lag != nil && state == admin.ConnectorRunning { // otherwise it has not looked at the topics since
 			w.Gauge("moldau_pg_sink_lag", "Committed offsets that are not applied yet.", float64(*t.Lag),
 				s.runner.Labels("topic", t.Topic)...)
 		}

@@ -167,7 +167,8 @@ const presets = {
     label: 'Other: a single ACL',
     fields: singleAclFields,
     acls: ({ permission, operation, resourceType, pattern, name }) =>
-      (resourceType === 'topic' ? name.split(',') : [name]) // only the name of a topic cannot have a comma
+      name
+        .split(',')
         .map((text) => ({ permission, operation, resourceType, pattern, name: text.trim() }))
         .filter((acl) => acl.name),
   },
@@ -242,8 +243,8 @@ function createDialog(operations, { principal, topic, usesGroups }) {
       const who = { principal: values.principal, host: values.host };
       const acls = presets[values.preset].acls(values).map((acl) => ({ ...acl, ...who }));
       if (!acls.length) throw new Error('enter the name of a resource');
-      await post('acl/create', acls);
-      const created = `Created ${plural(acls.length, 'ACL')}`;
+      const count = await post('acl/create', acls);
+      const created = `Created ${plural(count, 'ACL')}${count < acls.length ? '; the rest existed already' : ''}`;
       if (usesGroups || !who.principal.startsWith('Group:')) return created;
       return `${created}, without effect until the brokers have moldau.sasl.oauthbearer.groups.claim.name`;
     },

@@ -3,12 +3,17 @@ import { parseJSON, stringify, url } from './dom.js';
 
 export const headers = { 'X-Moldau-Console': '1' };
 
+// showUser makes the server refuse the requests of this page once another user has logged in in another tab.
+export function showUser(user = '') {
+  headers['X-Moldau-User'] = encodeURIComponent(user);
+}
+
 export const get = (path, params) => request(url(`api/${path}`, params), { headers });
 export const post = (path, body = {}) =>
   request(url(`api/${path}`), { method: 'POST', headers, body: stringify(body) }, !harmlessPosts.includes(path));
 
 // harmlessPosts can be repeated without an effect on the cluster.
-const harmlessPosts = ['topic/records', 'group/preview', 'login', 'logout', 'sso-begin', 'sso-finish'];
+const harmlessPosts = 'topic/records topic/download group/preview login logout sso-begin sso-finish'.split(' ');
 export const timeoutMs = 25000; // more than requestTimeout of routes.go
 
 // sessionNotFound returns the error for a browser that is not logged in right after a successful login.
@@ -19,7 +24,7 @@ export function sessionNotFound() {
 
 // request throws an Error with the server's message, hint and status, and with isRisk if the user may
 // override it. An incomplete list has the property warning. If a change gets no answer, its error says that
-// the outcome is unknown.
+// the outcome is unknown. If it has no effect, the error has hasNoEffect.
 async function request(address, options, isChange = false) {
   const unanswered = (message) =>
     isChange
@@ -41,6 +46,7 @@ async function request(address, options, isChange = false) {
   }
   const body = isJSON ? parseJSON(text) : { message: text };
   const warning = response.headers.get('X-Moldau-Warning');
+  if (body?.noEffect) throw Object.assign(new Error(body.noEffect), { hasNoEffect: true });
   if (response.ok && isJSON) return warning ? Object.assign(body, { warning }) : body;
   if (response.status === 401 && !address.endsWith('/login')) dispatchEvent(new Event('loggedout'));
   throw Object.assign(new Error(body.message), { hint: body.hint, isRisk: body.isRisk, status: response.status });

@@ -2,15 +2,16 @@
 import { get } from './api.js';
 import { charts } from './chart.js';
 import { bytes, compact, duration, groupLink, h, link, number, svg, time, topicLink, url } from './dom.js';
-import { lagColumn, lagColumns, memberColumns, totalLag } from './groups.js';
+import { distinctTopics, lagColumn, lagColumns, memberColumns, totalLag } from './groups.js';
+import { oldTransactions } from './transactions.js';
 import { asSentence, badge, card, errorNotice, notice, numeric, slot, stateBadge, stats, table } from './widgets.js';
 
 const library = (a) => ({ moldau: 'Moldau streams', kafka: 'Kafka Streams' })[a.library] ?? '–';
 
-function applicationBadge(state, failed, stuck, timedOut) {
+function applicationBadge(state, failed, stuck, timedOut, isCauseUnknown) {
   if (failed) return badge('Failed', 'bad');
   if (timedOut) return badge('Timed out', 'bad');
-  if (state === 'Empty') return badge('Stopped');
+  if (state === 'Empty') return isCauseUnknown ? badge('Stopped, cause unknown', 'warn') : badge('Stopped');
   return stuck ? badge('Stuck', 'bad') : stateBadge(state);
 }
 
@@ -33,7 +34,11 @@ export function applicationsPage(page) {
     none: ['No streams applications', 'Applications of Moldau streams and of Kafka Streams appear here.'],
     columns: [
       { name: 'Application', value: (a) => a.name, cell: (a) => link('application', { name: a.name }, a.name) },
-      { name: 'State', value: (a) => a.state, cell: (a) => applicationBadge(a.state, a.failed, a.stuck, a.timedOut) },
+      {
+        name: 'State',
+        value: (a) => a.state,
+        cell: (a) => applicationBadge(a.state, a.failed, a.stuck, a.timedOut, a.causeUnknown),
+      },
       { name: 'Library', value: library },
       numeric('Internal topics', (a) => a.internalTopics),
       lagColumn('Lag'),
@@ -103,9 +108,11 @@ export function applicationPage(page) {
     ],
   });
   page.setHeader({ title: name, parent: ['applications', 'Streams applications'], status });
+  const blockers = oldTransactions(page);
   page.show(
     stopped,
     stuck,
+    blockers,
     totals,
     page.tabs(
       ['topology', 'Topology', () => [card(null, viewport), charts(page, name, 'lag')]],
@@ -119,7 +126,8 @@ export function applicationPage(page) {
   page.poll(async () => {
     const { application, lag, graph: layout } = await get('application', { name });
     const stop = application.stopped?.kind;
-    status.update(application.state, stop === 'error', Boolean(application.stuckTasks), stop === 'timeout');
+    status.update(application.state, stop === 'error', Boolean(application.stuckTasks), stop === 'timeout', !stop);
+    blockers.setTopics(distinctTopics(lag.partitions));
     stuck.update(application.stuckTasks);
     stopped.update(application.stopped);
     stops.update([application.stopped ?? [], application.earlierStops ?? []].flat());

@@ -48,9 +48,9 @@ export function brokerPage(page) {
   const restricted = !may.describeCluster && muted('Traffic, clients and storage need DESCRIBE on the cluster.');
   page.show(advice, totals, details, restricted);
   page.poll(async () => {
-    const { info, controller, ...parts } = await get('broker', { id });
+    const { info, controller, uptimeSeconds, ...parts } = await get('broker', { id });
     status.update(info, may.describeCluster && controller === info.id);
-    totals.update(info, info.startedAt && duration(Math.round((Date.now() - new Date(info.startedAt)) / 1000)));
+    totals.update(info, info.startedAt && duration(Math.round(uptimeSeconds)));
     advice.update(info, may.describeCluster && parts.restart);
     const unavailable = { value: [], error: { message: 'the broker does not respond' } };
     const logDirs = parts.logDirs ?? unavailable;

@@ -1,6 +1,7 @@
 // The overview and the list of brokers.
 import { get, post } from './api.js';
 import { charts } from './chart.js';
+import { failingConnectors } from './connectors.js';
 import { bytes, capitalize, groupLink, h, link, number, plural, sum, topicLink } from './dom.js';
 import { lagColumn, topicList } from './groups.js';
 import { createTopicDialog } from './topic_forms.js';
@@ -67,7 +68,7 @@ export function overviewPage(page) {
       copyButton(page.session.bootstrap),
     ),
   });
-  page.show(health, totals, optional);
+  page.show(health, page.may.readConnectors && failingConnectors(page), totals, optional);
   page.poll(async () => {
     const cluster = await get('cluster');
     const sizes = Object.values(cluster.bytes);

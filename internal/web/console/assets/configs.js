@@ -6,7 +6,7 @@ import { actions, badge, button, field, input, muted, table } from './widgets.js
 export function configTable(edit) {
   const columns = [
     { name: 'Key', value: (c) => c.key, cell: (c) => [h('code', c.key), h('small.doc', c.doc)] },
-    { name: 'Value', value: (c) => c.value, cell: describeValue },
+    { name: 'Value', value: (c) => c.value, cell: describeValue, isMain: true },
     { name: 'Source', value: (c) => c.source, cell: (c) => badge(c.source, c.source === 'default' ? '' : 'info') },
   ];
   if (edit) columns.push(actions((c) => !c.readOnly && button('Edit', () => edit(c))));

@@ -31,7 +31,7 @@ export function topicList(topics) {
   ];
 }
 
-const distinctTopics = (partitions) => [...new Set((partitions ?? []).map((p) => p.topic))];
+export const distinctTopics = (partitions) => [...new Set((partitions ?? []).map((p) => p.topic))];
 
 export function groupsPage(page) {
   const list = table({
@@ -53,10 +53,19 @@ export function groupsPage(page) {
   );
 }
 
-// lagCell shows the records that are waiting, and any that were deleted before they were read.
-const lagCell = (waiting, row) => [deletedUnread(row), atLeast(waiting, row.lagIsLowerBound)];
-export const lagColumn = (name) => ({ ...numeric(name, (r) => r.lag), cell: (r) => lagCell(r.lag, r), isMain: true });
+// The server's admin.Lag decides what is known about a lag. These functions only print it.
+const knownLag = ({ lagRecords: n, lagIsLowerBound }) => (lagIsLowerBound && !n ? null : n);
 const deletedUnread = ({ deletedUnreadRecords: n }) => n > 0 && [badge(`${number(n)} deleted unread`, 'bad'), ' '];
+const blockingTransaction = ({ blockingTransactions: ids }) =>
+  ids?.slice(0, 1).map((id) => [link('transactions', { q: id }, badge(`behind transaction ${id}`, 'warn')), ' ']);
+const waiting = (lag) =>
+  lag.lagIsLowerBound && !lag.lagRecords ? 'unknown' : atLeast(lag.lagRecords, lag.lagIsLowerBound);
+const lagCell = (lag) => [deletedUnread(lag), blockingTransaction(lag), waiting(lag)];
+export const lagColumn = (name, lagOf = (row) => row) => ({
+  ...numeric(name, (row) => knownLag(lagOf(row))),
+  cell: (row) => lagCell(lagOf(row)),
+  isMain: true,
+});
 
 export const lagColumns = [
   { name: 'Topic', value: (p) => p.topic, cell: (p) => topicLink(p.topic) },
@@ -66,17 +75,15 @@ export const lagColumns = [
   {
     ...numeric('Lag', (p) => p.lagRecords),
     isMain: true,
-    cell: (p) => (p.offset > (p.endOffset ?? Infinity) ? badge('Beyond the end', 'bad') : lagCell(p.lagRecords, p)),
+    cell: (p) => (p.offset > (p.endOffset ?? Infinity) ? badge('Beyond the end', 'bad') : lagCell(p)),
   },
   numeric('Time behind', (p) => p.lagSeconds, duration),
 ];
 
-// totalLag formats the sum over the partitions whose lag is known.
-export function totalLag({ lagRecords, deletedUnreadRecords, partitions }) {
-  if (!partitions?.some((p) => p.lagRecords != null)) return number(null);
-  const isComplete = partitions.every((p) => p.lagRecords != null || p.endOffset === 0);
-  const waiting = atLeast(lagRecords, !isComplete);
-  return deletedUnreadRecords > 0 ? `${waiting} (${number(deletedUnreadRecords)} deleted unread)` : waiting;
+// totalLag is the text for the page of a reader, which names the transactions in a notice.
+export function totalLag(lag) {
+  const deleted = lag.deletedUnreadRecords;
+  return deleted > 0 ? `${waiting(lag)} (${number(deleted)} deleted unread)` : waiting(lag);
 }
 
 export const memberColumns = [
@@ -202,6 +209,12 @@ function resetDialog({ name, members, partitions }) {
     ['time', 'Time'],
     ['offset', 'Offset'],
   ]);
+  const own = distinctTopics(partitions);
+  const choices = own.length ? [['', 'All with committed offsets'], ...own] : [];
+  const topics = select('topic', choices, { required: !own.length });
+  const addOthers = (all) =>
+    topics.append(...all.filter((t) => !t.internal && !own.includes(t.name)).map((t) => h('option', t.name)));
+  get('topics').then(addOthers, () => {}); // the group's own topics remain
   const active =
     members?.length > 0 && notice('warn', 'The group has active members', h('p', 'Stop its consumers first.'));
   dialog({
@@ -211,7 +224,7 @@ function resetDialog({ name, members, partitions }) {
       active,
       h(
         'div.row',
-        field('Topic', select('topic', [['', 'All with committed offsets'], ...distinctTopics(partitions)])),
+        field('Topic', topics),
         field('Partition', input('partition', { type: 'number', min: 0, placeholder: 'All' })),
       ),
       h('div.row', to),

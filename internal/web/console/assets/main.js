@@ -1,6 +1,6 @@
 // The frame of the console: login, navigation and routing.
 import { aclsPage } from './acls.js';
-import { get, post, sessionNotFound } from './api.js';
+import { get, post, sessionNotFound, showUser } from './api.js';
 import { applicationPage, applicationsPage } from './applications.js';
 import { brokerPage } from './broker.js';
 import { clientPage, clientsPage } from './clients.js';
@@ -17,7 +17,7 @@ import { beginSingleSignOn, finishSingleSignOn, providerLogoutNotice, singleSign
 import { restoreTheme, themeSelect } from './theme.js';
 import { topicPage, topicsPage } from './topics.js';
 import { transactionsPage } from './transactions.js';
-import { badge, button, errorNotice, field, form, input, notice, select } from './widgets.js';
+import { badge, button, errorNotice, field, form, input, notice, select, toast } from './widgets.js';
 
 // Each path is also listed in routes.go.
 const pages = {
@@ -92,14 +92,17 @@ function closePage() {
 async function start(message) {
   closePage();
   may = {};
+  const previousUser = session?.user;
   try {
     session = await get('session');
   } catch (error) {
     fill(document.body, h('main.login', brand(), h('h1', 'The console is not available'), errorNotice(error)));
     return;
   }
-  if (session.mechanisms) showLogin(session, message);
-  else showPage();
+  showUser(session.user);
+  if (session.mechanisms) return showLogin(session, message);
+  showPage();
+  if (previousUser && previousUser !== session.user) toast(`You are now logged in as ${session.user}`);
 }
 
 // load handles the address with which the browser has loaded the console.
@@ -172,6 +175,8 @@ function menuItems(path) {
   const isOffered = {
     schemas: session.subjects,
     clients: may.describeCluster,
+    mirrors: may.describeCluster,
+    connectors: may.readConnectors,
     users: may.describeCluster,
     acls: may.describeCluster,
     quotas: may.describeClusterConfigs,

@@ -1,16 +1,19 @@
 // The topics that mirrors copy from other clusters, with their lag and their problems.
 import { get } from './api.js';
-import { atLeast, duration, fill, h, number, time, topicLink } from './dom.js';
+import { duration, fill, h, number, plural, time, topicLink } from './dom.js';
+import { lagColumn } from './groups.js';
 import { badge, bulletList, notice, numeric, table } from './widgets.js';
 
 const tones = { stopped: 'bad', promoted: 'good' };
 
-function stateOf(topic) {
-  if (topic.detached) return 'detached';
-  return topic.partitions.some((p) => p.stopped) ? 'stopped' : topic.state;
-}
+// stateBadge calls a topic mirroring in blue only while its lag is known.
+const stateBadge = ({ condition, lag }) =>
+  badge(condition, tones[condition] ?? (lag?.lagIsLowerBound ? 'warn' : 'info'));
 
 const describeOldCopy = (topic) => `topic ${topic.name} keeps its old copy: ${topic.detached}`;
+
+const nameOf = ([first, ...others]) =>
+  others.length ? plural(others.length + 1, 'partition') : `partition ${first.topic}-${first.partition}`;
 
 function problemsOf(mirror) {
   const partitions = mirror.topics.flatMap((t) => t.partitions.filter((p) => (p.stopped ? !t.detached : p.problem)));
@@ -18,7 +21,7 @@ function problemsOf(mirror) {
     ...(mirror.warnings ?? []),
     ...(mirror.problems ?? []),
     ...mirror.topics.filter((t) => t.recreated).map(describeOldCopy),
-    ...partitions.map((p) => `partition ${p.topic}-${p.partition}: ${p.stopped || p.problem}`),
+    ...[...Map.groupBy(partitions, (p) => p.stopped || p.problem)].map(([cause, some]) => `${nameOf(some)}: ${cause}`),
   ];
 }
 
@@ -50,8 +53,6 @@ function snapshotNotice({ name, snapshot, topics }) {
   return notice(problem ? 'warn' : 'good', `Mirror ${name} can fail over to the snapshot of ${time(takenAt)}`, cause);
 }
 
-const lagOf = (topic) => (topic.lagUnknown && !topic.lagRecords ? null : topic.lagRecords);
-
 const idleNotice = ({ name, topics }) =>
   topics.length === 0 && notice('warn', `Mirror ${name} copies no topic`, h('p', 'No topic of its source matches it.'));
 
@@ -63,8 +64,8 @@ export function mirrorsPage(page) {
     columns: [
       { name: 'Topic', value: (t) => t.name, cell: (t) => topicLink(t.name) },
       { name: 'Mirror', value: (t) => t.mirror },
-      { name: 'State', value: stateOf, cell: (t) => badge(stateOf(t), tones[stateOf(t)] ?? 'info') },
-      { ...numeric('Lag', lagOf), cell: (t) => atLeast(lagOf(t), t.lagUnknown), isMain: true },
+      { name: 'State', value: (t) => t.condition, cell: stateBadge },
+      lagColumn('Lag', (t) => t.lag ?? {}),
       numeric('Behind', (t) => t.lagSeconds, duration),
     ],
   });

@@ -2,7 +2,8 @@
 import { get, post } from './api.js';
 import { atLeast, duration, h, link, number, plural, topicLink } from './dom.js';
 import { topicList } from './groups.js';
-import { recordBrowser } from './records.js';
+import { isSearching, recordBrowser } from './records.js';
+import { oldTransactions } from './transactions.js';
 import {
   badge,
   bulletList,
@@ -46,6 +47,7 @@ export function queuesPage(page) {
           link('queue', { name: q.name }, q.name),
           q.paused && [' ', badge('Paused', 'warn')],
           q.problems.length > 0 && [' ', badge('Incomplete', 'warn')],
+          q.blockingTransactions && [' ', badge('Behind a transaction', 'warn')],
         ],
       },
       { name: 'Topics', value: (q) => q.topics?.join(' '), cell: (q) => topicList(q.topics ?? []) },
@@ -53,6 +55,7 @@ export function queuesPage(page) {
       ...counts.map(([name, key]) => ({ ...numeric(name, (q) => q[key]), cell: (q) => total(q, key) })),
       {
         ...numeric('Dead', (q) => q.dead?.records),
+        isMain: true,
         cell: (q) => (q.dead?.records > 0 ? badge(dead(q), 'bad') : dead(q)),
       },
       numeric('Oldest', (q) => q.oldestSeconds, duration),
@@ -118,9 +121,11 @@ export function queuePage(page) {
   );
   const redriveButton = button('Redrive dead letters', () => redriveDialog(name));
   page.setHeader({ title: name, parent: ['queues', 'Queues'], status, actions: page.may.redrive && redriveButton });
+  const transactions = oldTransactions(page);
   page.show(
     problems,
     blockages,
+    transactions,
     totals,
     page.tabs(
       ['partitions', 'Partitions', () => partitions],
@@ -137,6 +142,7 @@ export function queuePage(page) {
     status.update(queue.paused ? 'Paused' : queue.members + queue.inFlight === 0 && 'No consumers');
     redriveButton.hidden = !queue.deadLetterTopic;
     problems.update(queue.problems);
+    transactions.setTopics(queue.topics ?? []);
     const blocked = queue.partitions.filter((p) => p.blockage);
     blockages.update(blocked.map((p) => `${p.topic}-${p.partition}: ${p.blockage}`));
     totals.update([
@@ -163,7 +169,7 @@ function redriveDialog(name) {
     title: 'Redrive dead letters',
     action: 'Preview',
     content: [
-      h('p', 'The original records become deliverable again, to this queue alone.'),
+      h('p', 'The original records become deliverable again, to this queue alone, the oldest first.'),
       h(
         'div.row',
         field('Records', input('max', { type: 'number', min: 1, placeholder: 'All' })),
@@ -172,6 +178,11 @@ function redriveDialog(name) {
       field('If an original is gone', select('gone', choices)),
     ],
     async submit({ max, rate, gone }) {
+      if (isSearching()) {
+        const hint = 'clear the search to see all that it takes, or produce single jobs again with moldau produce';
+        const refusal = new Error('a redrive takes dead letters in their order, and cannot follow a search');
+        throw Object.assign(refusal, { hint });
+      }
       const query = { name, max: +max, rate: +rate, republish: gone === 'republish', skipGone: gone === 'skip' };
       const preview = await post('queue/redrive', { ...query, dryRun: true });
       if (preview.error) throw new Error(preview.error.message);

@@ -1,6 +1,6 @@
 // Browsing and tailing records. Keys, values and headers are untrusted.
 import { post } from './api.js';
-import { difference, fill, h, link, number, plural, setParams, time } from './dom.js';
+import { fill, h, link, number, plural, setParams, time } from './dom.js';
 import { formatSelect, preview, readFullRecord, recordDetails } from './record.js';
 import {
   badge,
@@ -18,6 +18,10 @@ import {
 } from './widgets.js';
 
 const tailRecordsMax = 200;
+const downloadMiBMax = 256;
+
+const isWholeSecond = (position) =>
+  /^@\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.0+)?Z$/.test(position) && !Number.isNaN(Date.parse(position.slice(1)));
 
 // positionFields returns the controls that choose a position, and a function that returns it in the
 // syntax of the command line. initial is a position in that syntax.
@@ -29,32 +33,50 @@ export function positionFields(label, choices, initial) {
     required: true,
     value: time(Date.now() - 3600000).replace(' ', 'T'),
   });
+  const other = input('position', { required: true, placeholder: '-10 or @-1h' });
+  const extras = { offset: field('Offset', offset), time: field('Time', at), other: field('Position', other) };
   const extra = h('div.slot');
-  const showExtra = () => fill(extra, { offset: field('Offset', offset), time: field('Time', at) }[kind.value]);
-  const kind = select('from', choices, { onchange: showExtra });
+  const showExtra = () => fill(extra, extras[kind.value]);
+  const kind = select('from', [...choices, ['other', 'As in a command']], { onchange: showExtra });
   if (/^\d+$/.test(initial)) {
     kind.value = 'offset';
     offset.value = initial;
-  } else if (initial?.startsWith('@') && !Number.isNaN(Date.parse(initial.slice(1)))) {
+  } else if (isWholeSecond(initial)) {
     kind.value = 'time';
     at.value = time(initial.slice(1)).replace(' ', 'T');
   } else if (choices.some(([value]) => value === initial)) {
     kind.value = initial;
+  } else if (initial) {
+    kind.value = 'other'; // the server reads it
+    other.value = initial;
   }
   showExtra();
   const position = () => {
     if (kind.value === 'offset') return offset.value;
     if (kind.value === 'time') return `@${new Date(at.value).toISOString()}`;
-    return kind.value;
+    return kind.value === 'other' ? other.value.trim() : kind.value;
   };
   return [[field(label, kind), extra], position];
 }
 
-const splitColumns = (text = '') =>
-  text
-    .split(',')
-    .map((column) => column.trim())
-    .filter(Boolean);
+// splitColumns splits at the commas outside strings and brackets.
+function splitColumns(text = '') {
+  const columns = [''];
+  let depth = 0;
+  for (const [token] of text.matchAll(/"(?:\\.|[^"\\])*"|./gs)) {
+    depth += Number('([{'.includes(token)) - Number(')]}'.includes(token));
+    if (token === ',' && depth <= 0) columns.push('');
+    else columns.push(columns.pop() + token);
+  }
+  return columns.map((column) => column.trim()).filter(Boolean);
+}
+
+// isSearching reports whether the URL selects only some records.
+export function isSearching() {
+  const params = new URLSearchParams(location.search);
+  const hasPosition = !['start', 'end', null].includes(params.get('from'));
+  return hasPosition || ['partition', 'key', 'search', 'filter'].some((name) => params.get(name));
+}
 
 // searchForm returns the controls of a search, set from the URL, and a function that returns their URL parameters.
 function searchForm(params, queue, buttons) {
@@ -74,6 +96,7 @@ function searchForm(params, queue, buttons) {
     h(
       'div.toolbar',
       from,
+      checkbox('Backwards', { name: 'back', checked: !!params.back, title: 'Show the records before that position' }),
       field('Partition', input('partition', { type: 'number', min: 0, placeholder: 'All', value: params.partition })),
       field('Key', text('key', 'The whole key')),
       field('Text', text('search', 'In the key, value or headers')),
@@ -95,9 +118,11 @@ function searchForm(params, queue, buttons) {
   );
   const read = () => ({
     uncommitted: null,
+    back: null,
     ...Object.fromEntries(new FormData(element)),
     offset: null,
     time: null,
+    position: null,
     from: position(),
   });
   return [element, read];
@@ -124,10 +149,16 @@ export function recordBrowser(page, name, queue) {
   const messages = h('div.slot');
   const failure = h('div.slot'); // beside the button that has caused it
   const footer = h('div.slot');
-  const listed = () => [...rows.querySelectorAll('.record')].map((row) => row.record);
-  const downloadButton = button('Download', () =>
-    download(view.query, listed()).catch((error) => fill(messages, errorNotice(error))),
-  );
+  const turn = h('div.slot');
+  const downloadButton = button('Download', async () => {
+    downloadButton.disabled = true;
+    await download({ ...view.query, partition: view.keyProgress?.partition ?? view.query.partition }).then(
+      (undecoded) => fill(failure, warningNotices([], undecoded)),
+      (error) => fill(failure, errorNotice(error)),
+    );
+    downloadButton.disabled = false;
+  });
+  downloadButton.title = `All matches, up to ${downloadMiBMax} MiB`;
   let view; // the current query and its progress
 
   function toggleColumn(path) {
@@ -136,6 +167,15 @@ export function recordBrowser(page, name, queue) {
     else columns.add(path);
     controls.columns.value = [...columns].join(', ');
     restart({ tail: view.tail });
+  }
+
+  // turnButton continues on the other side of the position.
+  function turnButton(isBackward) {
+    const onclick = () => {
+      controls.back.checked = !isBackward;
+      restart({ tail: false });
+    };
+    return h('footer', button(isBackward ? 'Later records' : 'Earlier records', onclick));
   }
 
   function restart({ tail, allPartitions = tail }) {
@@ -154,6 +194,7 @@ export function recordBrowser(page, name, queue) {
     }
     view = { query, tail, allPartitions, scanned: 0, undecoded: 0 };
     list.hidden = true;
+    fill(turn, !['start', 'end'].includes(query.from) && turnButton(query.backward));
     fill(headings, headingCells(query));
     fill(rows);
     fill(messages);
@@ -165,7 +206,8 @@ export function recordBrowser(page, name, queue) {
   async function load(own, cursor) {
     if (own.loading) return;
     own.loading = true;
-    const request = { ...own.query, allPartitions: own.allPartitions, keyProgress: own.keyProgress, ...cursor };
+    const { query, allPartitions, keyProgress, topicId } = own;
+    const request = { ...query, allPartitions, keyProgress, topicId, ...cursor };
     const result = await post('topic/records', request).catch((error) => ({ error }));
     own.loading = false;
     if (own !== view || (cursor.after && !own.tail)) return;
@@ -182,13 +224,14 @@ export function recordBrowser(page, name, queue) {
     }
     own.keyProgress = result.keyProgress ?? own.keyProgress;
     own.ends = result.ends;
+    own.topicId = result.topicId;
     own.scanned += result.scanned;
     own.undecoded += result.undecoded;
     own.skipped ||= cursor.after && hasMore;
     rows[own.tail ? 'prepend' : 'append'](...result.records.map((r) => recordRow(page, own.query, r, toggleColumn)));
     if (own.tail) [...rows.children].slice(tailRecordsMax).forEach((row) => row.remove());
-    const count = listed().length;
-    const loadMore = hasMore && (() => load(own, { remaining: result.remaining }));
+    const count = rows.querySelectorAll('.record').length;
+    const loadMore = hasMore && (() => load(own, { remaining: result.remaining, from: result.from }));
     list.hidden = !count;
     fill(messages, warningNotices(result.warnings, own.undecoded));
     const searchAll = () => restart({ tail: false, allPartitions: true });
@@ -208,7 +251,7 @@ export function recordBrowser(page, name, queue) {
     if (isInUse) fill(messages, notice('info', 'The dead letters have changed ', button('Show them', reload)));
     else reload();
   });
-  return h('section.card', controls, messages, list, failure, footer);
+  return h('section.card', controls, turn, messages, list, failure, footer);
 }
 
 function buildQuery(name, queue, params) {
@@ -216,6 +259,7 @@ function buildQuery(name, queue, params) {
     name,
     queue,
     from: params.from,
+    backward: !!params.back,
     partition: params.partition ? +params.partition : null,
     key: params.key,
     search: params.search,
@@ -285,20 +329,26 @@ function singleRecord(page, name) {
   );
 }
 
-// download saves whole records, one on each line, in the JSON form that moldau produce reads. They are in the
-// order of their offsets, whatever the list shows, so that the last value of a key stays the last.
-async function download(query, records) {
+// download saves all matches of a query, as moldau consume -o json prints them. It returns the number of records
+// that it has omitted without decoding them.
+async function download(query) {
   const lines = [];
-  const sorted = records.toSorted((a, b) => a.partition - b.partition || Number(difference(a.offset, b.offset)));
-  for (const { line, partition, offset } of sorted) {
-    const whole = line ?? (await readFullRecord(query, partition, offset)).line;
-    if (!whole)
-      throw new Error(`offset ${offset} of partition ${partition} is too large to download; use moldau consume`);
-    lines.push(whole);
-  }
+  let size = 0;
+  let undecoded = 0;
+  let part = { from: query.from };
+  do {
+    part = await post('topic/download', { ...query, from: part.from, remaining: part.remaining, topicId: part.topicId });
+    undecoded += part.undecoded;
+    lines.push(new Blob([part.lines]));
+    size += lines.at(-1).size;
+    if (size > downloadMiBMax * 2 ** 20) {
+      throw new Error(`the matches exceed ${downloadMiBMax} MiB; narrow the search, or use moldau consume -o json`);
+    }
+  } while (Object.keys(part.remaining).length > 0);
   const href = URL.createObjectURL(new Blob(lines, { type: 'application/jsonl' }));
   h('a', { href, download: `${query.name}.jsonl` }).click();
   URL.revokeObjectURL(href);
+  return undecoded;
 }
 
 const timestamp = (record) =>
@@ -339,5 +389,5 @@ function recordRow(page, query, record, toggleColumn) {
     query.columns.map((_, i) => h('td', h('code', record.columns?.[i]))),
     h('td', record.unchecked && muted('Not checked by the filter: '), preview(record.value)),
   );
-  return Object.assign(row, { record });
+  return row;
 }

@@ -27,8 +27,7 @@ const presets = {
   archive: { label: 'Archive: keep everything', policy: 'delete', time: unlimited, size: unlimited },
 };
 
-// retentionFields returns the controls for the cleanup policy and the retention, and a function that returns the
-// configs that they set, as pairs.
+// retentionFields returns the controls for the cleanup policy and the retention.
 function retentionFields() {
   const policy = select('policy', cleanupPolicies, { onchange: disableUnused });
   const time = input('time', { placeholder: 'Broker default' });
@@ -61,17 +60,10 @@ function retentionFields() {
   row.addEventListener('change', () => {
     preset.value = 'custom';
   });
-  const read = () =>
-    [
-      ['cleanup.policy', policy.value],
-      ['retention.ms', time.value],
-      ['retention.bytes', size.value],
-    ].filter(([, value]) => value);
-  return [[field('Preset', preset), row], read];
+  return [field('Preset', preset), row];
 }
 
 export function createTopicDialog(page) {
-  const [retention, readRetention] = retentionFields();
   const count = (name) => input(name, { type: 'number', min: 1, placeholder: 'Broker default' });
   dialog({
     title: 'Create topic',
@@ -79,7 +71,7 @@ export function createTopicDialog(page) {
     content: [
       field('Name', input('name', { required: true })),
       h('div.row', field('Partitions', count('partitions')), field('Replication factor', count('replication'))),
-      retention,
+      retentionFields(),
       field(
         'Other configs',
         h('textarea', { name: 'configs', rows: 2, placeholder: 'min.insync.replicas=2' }),
@@ -89,7 +81,8 @@ export function createTopicDialog(page) {
     async submit(values) {
       const name = values.name.trim();
       const configs = new Map();
-      for (const [key, value] of [...readRetention(), ...parsePairs(values.configs)]) {
+      if (values.policy) configs.set('cleanup.policy', values.policy);
+      for (const [key, value] of parsePairs(values.configs)) {
         if (configs.has(key)) throw new Error(`the form sets ${key} twice`);
         configs.set(key, value);
       }
@@ -98,6 +91,8 @@ export function createTopicDialog(page) {
         partitions: +values.partitions,
         replication: +values.replication,
         configs: Object.fromEntries(configs),
+        retentionTime: values.time,
+        retentionSize: values.size,
       });
       page.navigate(url('topic', { name }));
       return `Created topic ${name}`;
@@ -118,8 +113,9 @@ export function editConfigDialog(name, entry) {
   });
 }
 
-export function replicasDialog(name, { partition, replicas }) {
-  const brokers = input('replicas', { required: true, value: replicas.join(', '), pattern: ' *\\d+( *, *\\d+)* *' });
+export function replicasDialog(name, { partition, replicas, removing }) {
+  const target = replicas.filter((id) => !removing?.includes(id));
+  const brokers = input('replicas', { required: true, value: target.join(', '), pattern: ' *\\d+( *, *\\d+)* *' });
   dialog({
     title: `Change the replicas of partition ${partition}`,
     action: 'Reassign',

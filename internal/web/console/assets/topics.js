@@ -108,10 +108,13 @@ export function topicsPage(page) {
     actions: page.may.createTopic && button('Create topic', () => createTopicDialog(page), 'primary'),
   });
   page.show(list, page.may.describeCluster && deletedTable(page));
-  page.poll(async () => {
-    topics = await get('topics');
-    show();
-  });
+  page.pollList(
+    () => get('topics'),
+    (rows) => {
+      topics = rows;
+      show();
+    },
+  );
 }
 
 // deletedTable lists the records that can be restored. It is hidden if there is nothing.
@@ -251,7 +254,7 @@ export function topicPage(page) {
     totals.update(described, subjects);
     tiers.update(described.tiers ?? []);
     tiers.hidden = !described.tiers?.length;
-    partitions.update(described.topic.partitions.map((p) => ({ ...p, adding: described.adding?.[p.partition] })));
+    partitions.update(described.topic.partitions.map((p) => ({ ...described.moves[p.partition], ...p })));
     configs.update(described.configs);
     manage.update(described.configs.value.some((c) => c.key === protectedKey && c.value === 'true'));
   });
@@ -316,7 +319,7 @@ function tierTable() {
 function consumerTable(page, name) {
   const groups = table({
     filter: 'Filter groups',
-    none: ['No consumer groups', 'No group has committed offsets for this topic.'],
+    none: ['No consumer groups', 'No group has a member or an offset in this topic.'],
     columns: [
       { name: 'Group', value: (g) => g.name, cell: (g) => groupLink(g.name) },
       { name: 'State', value: (g) => g.state, cell: (g) => stateBadge(g.state) },

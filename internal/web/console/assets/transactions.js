@@ -3,7 +3,6 @@ import { get, post } from './api.js';
 import { duration, h, link, topicLink } from './dom.js';
 import { actions, badge, button, confirm, muted, notice, numeric, slot, table } from './widgets.js';
 
-const withAge = (t) => ({ ...t, age: Math.max(Date.now() - new Date(t.started), 0) / 1000 });
 const byTopic = (partitions) => [...Map.groupBy(partitions, (p) => p.topic)];
 const numbers = (partitions) => partitions.map((p) => p.partition).join(', ');
 
@@ -37,7 +36,7 @@ export function transactionsPage(page) {
   page.show(list);
   page.pollList(
     () => get('transactions'),
-    (rows) => list.update(rows.map(withAge)),
+    (rows) => list.update(rows),
   );
 }
 
@@ -71,7 +70,7 @@ export function oldTransactions(page) {
     show();
   };
   page.poll(async () => {
-    open = (await get('transactions').catch(() => [])).map(withAge); // the page works without them
+    open = await get('transactions').catch(() => []); // the page works without them
     show();
   }, oldSeconds * 1000);
   return element;

@@ -79,9 +79,9 @@ const identify = (control) =>
 // table returns a card with a table that can be sorted, filtered and paged. Its update method takes
 // the rows, or an error. A column is {name, value(row), cell(row), numeric, isMain}: value is for sorting and
 // filtering, and cell for display. Either may be missing. A main column stays in view on a narrow screen.
-// A column that is false is left out.
+// A column that is false is left out. onFilter gets the lower-case text of the filter whenever that changes.
 // A table with a filter is the main one of its page, and keeps the filter and the order in the URL.
-export function table({ title, columns: candidates, none, filter, tools, pageSize = 50 }) {
+export function table({ title, columns: candidates, none, filter, tools, pageSize = 50, onFilter }) {
   const columns = candidates.filter(Boolean);
   const params = new URLSearchParams(filter ? location.search : '');
   const order = params.get('sort') ?? ''; // the name of a column, after a minus if descending
@@ -101,6 +101,7 @@ export function table({ title, columns: candidates, none, filter, tools, pageSiz
       oninput: () => {
         change({ page: 0 });
         setParams({ q: search.value });
+        onFilter?.(search.value.trim().toLowerCase());
       },
     });
   const body = slot((error, rows, total) => {
@@ -260,10 +261,12 @@ export function dialog({ title, content, action, danger, submit }) {
     form(content, buttons, async (values) => {
       cancel.disabled = true;
       element.setAttribute('closedby', 'none');
-      const message = await (async () => submit(values))().finally(() => {
-        cancel.disabled = false;
-        element.removeAttribute('closedby');
-      });
+      const message = await (async () => submit(values))()
+        .catch((error) => (error.hasNoEffect ? `Nothing has changed: ${error.message}` : Promise.reject(error)))
+        .finally(() => {
+          cancel.disabled = false;
+          element.removeAttribute('closedby');
+        });
       close();
       if (message) toast(message);
       dispatchEvent(new Event('refresh'));
@@ -296,7 +299,7 @@ export function confirm({ title, text, action, name, submit }) {
   });
 }
 
-function toast(message) {
+export function toast(message) {
   document.querySelector('.toast')?.remove();
   const element = h('div.toast', { role: 'status' }, icon('ok'), message);
   document.body.append(element);

@@ -1,0 +1,213 @@
+package console
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/client/admin"
+	"github.com/moldau/moldau/internal/testkit/poll"
+	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/serde"
+	"github.com/moldau/moldau/test/support/subject"
+)
+
+type namedLag struct {
+	Name string
+	admin.Lag
+}
+
+func lagOf(rows []namedLag, name string) admin.Lag {
+	if i := slices.IndexFunc(rows, func(r namedLag) bool { return r.Name == name }); i >= 0 {
+		return rows[i].Lag
+	}
+	return admin.Lag{Records: -1}
+}
+
+// lagViews returns each way to see the lag of the readers of startReaders.
+func lagViews(t *testing.T, node *subject.Node) map[string]func() admin.Lag {
+	views := map[string]func() admin.Lag{}
+	page := func(path, name string) {
+		views["page "+path+" "+name] = func() admin.Lag { return lagOf(askAPI[[]namedLag](t, node, path, nil), name) }
+	}
+	command := func(line, name string) {
+		views["command "+line+" "+name] = func() admin.Lag { return lagOf(askCommand[[]namedLag](t, node, line), name) }
+	}
+	for _, group := range []string{"billing", "jobs", "app", "moldau-pipe-copy", "moldau-pg-sink-archive"} {
+		page("groups", group)
+		page("topic/groups?name=orders", group)
+		command("group list", group)
+		command("group describe "+group, group)
+		views["page of "+group] = func() admin.Lag { return askAPI[admin.Lag](t, node, "group?name="+group, nil) }
+	}
+	page("applications", "app")
+	views["page of the application"] = func() admin.Lag {
+		return askAPI[struct{ Lag admin.Lag }](t, node, "application?name=app", nil).Lag
+	}
+	for _, line := range []string{"streams lag app", "streams describe app"} {
+		views["command "+line] = func() admin.Lag { return askCommand[admin.Lag](t, node, line) }
+	}
+	for name, system := range map[string]string{"copy": "pipe", "archive": "pg"} {
+		page("connectors", name)
+		command(system+" status", name)
+		command("run status", name)
+	}
+	return views
+}
+
+// startReaders makes a reader of each kind consume the records of orders, and stop.
+func startReaders(t *testing.T, node *subject.Node, cl client, records int) {
+	runCommand(t, node, "queue create jobs --topic orders --use-existing")
+	runCommand(t, node, fmt.Sprintf("queue work jobs --max %d -- true", records))
+	runCommand(t, node, "consume orders --group billing --until end")
+	runCommand(t, node, "topic create copies")
+	runCommand(t, node, "pipe copy --topics orders --to copies --until end")
+	builder := streams.NewBuilder()
+	streams.Source(builder, "orders", serde.String, serde.String).ForEach(func(_, _ string) {})
+	topology, err := builder.Build()
+	must(t, err)
+	app, err := streams.New(topology, streams.Config{ApplicationID: "app", Brokers: []string{node.Address}})
+	must(t, err)
+	must(t, app.CatchUp(t.Context()))
+
+	// A sink without its database repeats its last lag.
+	var offsets kadm.Offsets
+	offsets.AddOffset("orders", 0, int64(records), -1)
+	must(t, cl.admin.CommitAllOffsets(t.Context(), "moldau-pg-sink-archive", offsets))
+	report(t, node, admin.Postgres, admin.ConnectorStatus{
+		Kind:   admin.ConnectorSink,
+		Name:   "archive",
+		State:  admin.ConnectorRetrying,
+		Tables: []admin.ConnectorTable{{Table: "orders", Topic: "orders", Lag: new(int64(0))}},
+	})
+}
+
+// report acts as a running connector, until the test ends.
+func report(t *testing.T, node *subject.Node, system admin.ConnectorSystem, status admin.ConnectorStatus) {
+	t.Helper()
+	topic := system.StatusTopic()
+	connect(t, node.Address).createTopic(topic, 1, 1)
+	member := connect(t, node.Address, kgo.ConsumerGroup(system.CopiesGroup(status.Kind, status.Name)), kgo.ConsumeTopics(topic))
+	background(t, func(ctx context.Context) {
+		for ; ctx.Err() == nil; time.Sleep(time.Second) {
+			status.Time = time.Now()
+			value, _ := json.Marshal(status) // plain values
+			member.ProduceSync(ctx, &kgo.Record{Topic: topic, Key: []byte(status.Name), Value: value})
+		}
+	})
+}
+
+func awaitLag(t *testing.T, situation string, views map[string]func() admin.Lag, want admin.Lag) {
+	t.Helper()
+	for name, view := range views {
+		var got admin.Lag
+		agrees := func() bool {
+			got = view()
+			return reflect.DeepEqual(got, want)
+		}
+		if !poll.Every(200 * time.Millisecond).For(25 * time.Second).Wait(agrees) {
+			t.Fatalf("%s: the %s shows %+v, want %+v", situation, name, got, want)
+		}
+	}
+}
+
+func TestEveryViewHasTheTrueLag(t *testing.T) {
+	skipInSample(t)
+	node := subject.StartNode(t, "group.initial.rebalance.delay.ms=0")
+	cl := connect(t, node.Address)
+	cl.createTopic("orders", 1, 1)
+	cl.produce(orders(5)...)
+	startReaders(t, node, cl, 5)
+	views := lagViews(t, node)
+	awaitLag(t, "caught up", views, admin.Lag{})
+
+	cl.produce(orders(400)...)
+	awaitLag(t, "stopped", views, admin.Lag{Records: 400})
+	for _, group := range []string{"billing", "app", "moldau-pipe-copy", "moldau-pg-sink-archive"} {
+		name := fmt.Sprintf(`kafka_consumergroup_lag{consumergroup=%q,topic="orders",partition="0"}`, group)
+		poll.Until(t, name+" is 400", func() bool { return node.Metrics()[name] == 400 })
+	}
+
+	report(t, node, admin.Iceberg, admin.ConnectorStatus{
+		Kind:   admin.ConnectorSink,
+		Name:   "lake",
+		State:  admin.ConnectorRunning,
+		Tables: []admin.ConnectorTable{{Table: "orders", Topic: "orders", Lag: new(int64(400))}},
+	})
+	views["page of the Iceberg sink"] = func() admin.Lag { return lagOf(askAPI[[]namedLag](t, node, "connectors", nil), "lake") }
+	open := connect(t, node.Address, kgo.TransactionalID("checkout"), kgo.TransactionTimeout(10*time.Minute))
+	must(t, open.BeginTransaction())
+	open.produce(orders(1)...)
+	cl.produce(orders(99)...)
+	blocked := admin.Lag{Records: 500, BlockedBy: []string{"checkout"}}
+	awaitLag(t, "behind a transaction", views, blocked)
+	if queue := askCommand[[]namedLag](t, node, "queue list"); !slices.Equal(queue[0].BlockedBy, blocked.BlockedBy) {
+		t.Errorf("the queue is blocked by %q", queue[0].BlockedBy)
+	}
+	b := openTab(t, "http://"+node.HTTP)
+	b.visitAll("blocked-", "connectors|behind transaction checkout 500", "queue?name=jobs|wait for a transaction",
+		"application?name=app|wait for a transaction", "|archive (PostgreSQL sink) is not working")
+
+	delete(views, "page of the Iceberg sink")
+	must(t, open.EndTransaction(t.Context(), kgo.TryCommit))
+	runCommand(t, node, "topic trim-prefix orders --before 305")
+	// A queue moves its start offset, and reports those records as expired.
+	for name := range views {
+		if strings.Contains(name, "jobs") {
+			delete(views, name)
+		}
+	}
+	awaitLag(t, "trimmed", views, admin.Lag{Records: 200, DeletedUnread: 300})
+}
+
+func TestConsumerThatNeverCommitsHasAnUnknownLag(t *testing.T) {
+	skipInSample(t)
+	node := subject.StartNode(t, "group.initial.rebalance.delay.ms=0")
+	cl := connect(t, node.Address)
+	cl.createTopic("orders", 2, 1)
+	cl.produce(orders(50)...)
+	connect(t, node.Address, kgo.ConsumerGroup("idle"), kgo.ConsumeTopics("orders"), kgo.DisableAutoCommit())
+	awaitLag(t, "never committed", map[string]func() admin.Lag{
+		"list":    func() admin.Lag { return lagOf(askAPI[[]namedLag](t, node, "groups", nil), "idle") },
+		"topic":   func() admin.Lag { return lagOf(askAPI[[]namedLag](t, node, "topic/groups?name=orders", nil), "idle") },
+		"command": func() admin.Lag { return lagOf(askCommand[[]namedLag](t, node, "group list"), "idle") },
+	}, admin.UnknownLag())
+	openTab(t, "http://"+node.HTTP).visit("/group?name=idle", "Lag unknown", "Records at least –")
+}
+
+func TestStoppedPipeLeadsToItsRecordAndRejects(t *testing.T) {
+	skipInSample(t)
+	node := subject.StartNode(t, "group.initial.rebalance.delay.ms=0")
+	cl := connect(t, node.Address, kgo.DefaultProduceTopic("orders"))
+	for _, topic := range []string{"orders", "copies", "rejects"} {
+		cl.createTopic(topic, 1, 1)
+	}
+	cl.produce(kgo.StringRecord(`{"a":1}`), kgo.StringRecord(`{"b":"the odd one"}`), kgo.StringRecord(`{"a":1}`))
+	const flags = " --topics orders --to copies --map del(.value.a) --until end"
+	runCommand(t, node, "pipe lenient --rejects rejects"+flags)
+	if _, _, code := subject.RunCommand(t, strings.Fields("-b "+node.Address+" pipe strict"+flags)...); code == 0 {
+		t.Fatal("the pipe has not stopped")
+	}
+	b := openTab(t, "http://"+node.HTTP)
+	b.visit("/connectors", "1 in rejects", "moldau-pipe-strict pipe stopped")
+	b.fill("[type=search]", "strict")
+	b.awaitGone("lenient")
+	b.click("Show the record")
+	b.see("Offset 1 of partition 0", "the odd one")
+
+	b.visit("/groups", "moldau-pipe-strict")
+	b.awaitGone(".copies")
+	b.visit("/group?name=moldau-pipe-lenient")
+	b.click("Delete group")
+	b.fill("confirmation", "moldau-pipe-lenient")
+	b.click("Delete group")
+	b.see("writes all its records again")
+}
