@@ -51,7 +51,7 @@ wheel: build ## build the Python wheel for this platform in bin/wheel (needs Pyt
 	deploy/release/wheel.sh bin/moldau $$($(GO) env GOOS)_$$($(GO) env GOARCH) $(VERSION) bin/wheel
 	@ls "$(CURDIR)"/bin/wheel/*.whl
 
-# These tools come prebuilt from conda-forge. With their dependencies, a second Go would hide the user's.
+# These tools come prebuilt from conda-forge, which decides their versions. With their dependencies, a second Go would hide the user's.
 # The Dockerfile installs the same version of go-licenses.
 RELEASE_TOOLS := goreleaser=2.11.2 go-licenses=2.0.1 actionlint=1.7.12 shellcheck=0.11.0
 WITH_TOOLS    := PATH="$(CURDIR)/bin/tools/bin:$$PATH"
@@ -100,13 +100,13 @@ lint: $(GOLANGCI) ## run golangci-lint and the repository checks in internal/lin
 	$(TEST) ./internal/lint
 	for module in . test iceberg; do $(GO) -C $$module mod tidy -diff || exit 1; done
 
-lint-scripts: bin/linters/installed bin/tools ## lint the new Python, JavaScript and shell files (needs Python, npm and micromamba)
+lint-scripts: bin/linters/installed bin/tools ## lint the new Python, JavaScript, Java and shell files (needs Python, npm and micromamba)
 	PATH="$(CURDIR)/bin/linters/bin:$(CURDIR)/bin/linters/node_modules/.bin:$(CURDIR)/bin/tools/bin:$$PATH" .ci/lint-scripts
 
 bin/linters/installed: Makefile
 	python3 -m venv --clear bin/linters
 	bin/linters/bin/pip install --quiet --disable-pip-version-check ruff==0.17.9 mypy==2.5.0
-	npm install --silent --no-save --prefix bin/linters oxlint@1.101.0
+	npm install --silent --no-save --prefix bin/linters oxlint@1.101.0 typescript@7.1.2
 	touch $@
 
 $(GOLANGCI):

@@ -12,7 +12,7 @@
 #   {"id":2,"day":-2147472691}
 #
 # Usage: debezium-writes-infinite-dates-as-finite-ones.sh [VERSION]    (default 3.7.1.Final)
-# Needs Java 17, Maven and Debian's postgresql, and takes under a minute. Exits with 1 if the output differs.
+# Needs Java 25, Maven and Debian's postgresql, and takes under a minute. Exits with 1 if the output differs.
 set -euo pipefail
 version=${1:-3.7.1.Final}
 bin=$(dirname "$(printf '%s\n' /usr/lib/postgresql/*/bin/initdb | tail -n 1)")

@@ -19,7 +19,7 @@
 #   KeepControlRecords: record at offset 2
 #
 # The second consumer is the control. No record is lost or repeated; the harm is the false alarm.
-# Needs Go, Java 17 and Maven, and takes about a minute. Exits with 1 if the output differs.
+# Needs Go, Java 25 and Maven, and takes about a minute. Exits with 1 if the output differs.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT

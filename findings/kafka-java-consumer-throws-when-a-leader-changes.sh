@@ -14,7 +14,7 @@
 #   java.lang.IllegalStateException: Cannot set a new position without a valid current position
 #
 # Usage: kafka-java-consumer-throws-when-a-leader-changes.sh [VERSION]    (default 4.4.0)
-# Needs Java 17 and Maven, and takes about a minute. Exits with 1 if the output differs.
+# Needs Java 25 and Maven, and takes about a minute. Exits with 1 if the output differs.
 set -euo pipefail
 version=${1:-4.4.0}
 dir=$(mktemp -d)

@@ -17,7 +17,7 @@
 #   partition 1: end offset 1, last stable offset 0
 #
 # Usage: kafka-skips-markers-of-leaderless-partition.sh [VERSION]    (default 4.3.1)
-# Needs Java 17 and Maven, and takes about a minute. Exits with 1 if the output differs.
+# Needs Java 25 and Maven, and takes about a minute. Exits with 1 if the output differs.
 set -euo pipefail
 version=${1:-4.3.1}
 dir=$(mktemp -d)

@@ -14,7 +14,7 @@
 #   retention 1h0m0s: read offset 1, Consume: <nil>, Close: <nil>
 #
 # The last two lines are the control: a retention makes sarama use OffsetCommit v2.
-# Needs Java 17, Maven, Go and Python 3. Exits with 1 if the output differs.
+# Needs Java 25, Maven, Go and Python 3. Exits with 1 if the output differs.
 set -euo pipefail
 dir=$(mktemp -d)
 kafka=

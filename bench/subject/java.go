@@ -18,7 +18,7 @@ func CompileStreamsApplication(ctx context.Context, source, dir string) (classPa
 	}
 	classes := filepath.Join(dir, "classes")
 	if out, err := exec.CommandContext(ctx, "javac", "-cp", jars, "-d", classes, source).CombinedOutput(); err != nil {
-		return "", fmt.Errorf("javac (a JDK of version 17 or later is needed): %w\n%s", err, out)
+		return "", fmt.Errorf("javac (a JDK of version 25 or later is needed): %w\n%s", err, out)
 	}
 	return classes + string(os.PathListSeparator) + jars, nil
 }

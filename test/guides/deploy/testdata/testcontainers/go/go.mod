@@ -2,4 +2,4 @@ module start
 
 go 1.27
 
-require github.com/testcontainers/testcontainers-go/modules/kafka v0.40.0
+require github.com/testcontainers/testcontainers-go/modules/kafka v0.45.0
