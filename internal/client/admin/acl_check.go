@@ -34,9 +34,9 @@ func CheckNewACL(a access.ACL) error {
 	_, name, _ := strings.Cut(a.Principal, ":")
 	isDistinguished := strings.Contains(name, "=") // such as CN=*.example.com,O=Shop
 	switch {
-	case !isDistinguished && strings.Contains(name, ","):
+	case !isDistinguished && strings.ContainsAny(name, ",;"):
 		return &Error{Message: fmt.Sprintf("%q would be the name of one principal; create an ACL for each", name)}
-	case !isDistinguished && name != access.Wildcard && strings.HasSuffix(name, "*"):
+	case name != access.Wildcard && strings.HasSuffix(name, "*"):
 		const rule = `would match only a literal *; name each principal, or write "*" for all`
 		return &Error{Message: fmt.Sprintf("%q %s", name, rule)}
 	case strings.Contains(a.Name, ","):

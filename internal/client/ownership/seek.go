@@ -8,6 +8,7 @@ import (
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/kit/humanize"
+	"github.com/moldau/moldau/internal/proto/connectorname"
 )
 
 // WarnOfSeek returns what a user must know before making changes to the offsets of a group, or "".
@@ -18,6 +19,11 @@ func WarnOfSeek(ctx context.Context, cl *admin.Client, group string, changes []a
 	if mayWantRerun && cl.IsShareGroup(ctx, group) {
 		return "a queue starts at its first unfinished job, such as one that waits for a retry. Where that offset " +
 			"stays, no finished job runs again; to rerun those, move the queue to the end, and then back"
+	}
+	pipe, isPipe := connectorname.ParseReadersGroup(connectorname.Pipe, connectorname.Pipe, group)
+	isBackward := func(c admin.OffsetChange) bool { return c.Before != nil && *c.Before > c.After }
+	if isPipe && slices.ContainsFunc(changes, isBackward) {
+		return fmt.Sprintf("the pipe %s will write the records after the new offsets to its destination again", pipe)
 	}
 	if queue.IsRedriveGroup(group) {
 		return "these offsets say which dead letters of a queue have been redriven: the next redrive skips those " +

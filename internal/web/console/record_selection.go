@@ -100,6 +100,9 @@ func (s selection) resolve(
 		ends, err = cl.ResolveEnd(ctx, from, q.Name, partitions, b)
 	} else {
 		starts, err = cl.ResolveStart(ctx, from, map[string][]int32{q.Name: partitions}, b, s.isolation)
+		if err == nil && !q.Full { // the page of one record has its own message
+			err = b.CheckInRange(starts, "select a partition, or start from the oldest record")
+		}
 	}
 	ranges := map[int32]admin.OffsetRange{}
 	for p, end := range ends {

@@ -24,7 +24,12 @@ func setPassword(ctx context.Context, s *session, req passwordChange) (any, erro
 	return s.admin.SetPassword(ctx, req.Name, getPassword, admin.PasswordOptions{Create: req.Create})
 }
 
-func deleteUser(ctx context.Context, s *session, req named) (any, error) {
+func deleteUser(ctx context.Context, s *session, req deletion) (any, error) {
+	if req.Name == s.user {
+		if err := req.require([]string{"this is your own user, so you can no longer log in"}); err != nil {
+			return nil, err
+		}
+	}
 	return nil, s.admin.DeleteUser(ctx, req.Name)
 }
 

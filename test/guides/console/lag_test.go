@@ -132,8 +132,12 @@ func TestEveryViewHasTheTrueLag(t *testing.T) {
 	cl.produce(orders(400)...)
 	awaitLag(t, "stopped", views, admin.Lag{Records: 400})
 	for _, group := range []string{"billing", "app", "moldau-pipe-copy", "moldau-pg-sink-archive"} {
-		name := fmt.Sprintf(`kafka_consumergroup_lag{consumergroup=%q,topic="orders",partition="0"}`, group)
-		poll.Until(t, name+" is 400", func() bool { return node.Metrics()[name] == 400 })
+		// rules.yml records the lag from these.
+		name := fmt.Sprintf(`kafka_consumergroup_current_offset{consumergroup=%q,topic="orders",partition="0"}`, group)
+		poll.Until(t, "the metrics have the lag of "+group, func() bool {
+			metrics := node.Metrics()
+			return metrics[`kafka_topic_partition_current_offset{topic="orders",partition="0"}`]-metrics[name] == 400
+		})
 	}
 
 	report(t, node, admin.Iceberg, admin.ConnectorStatus{

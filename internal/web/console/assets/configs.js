@@ -40,7 +40,8 @@ function inReadableUnits(key, value) {
 export function valueField({ key, value, sensitive, doc }) {
   const readable = h('output');
   const showReadable = () => {
-    readable.value = inReadableUnits(key, control.value) ?? '';
+    const isMilliseconds = key.endsWith('.ms') && /^\d+$/.test(control.value);
+    readable.value = inReadableUnits(key, control.value) ?? (isMilliseconds ? `${control.value} ms` : '');
   };
   const control = input('value', { value, type: sensitive ? 'password' : 'text', oninput: showReadable });
   showReadable();

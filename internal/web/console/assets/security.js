@@ -10,7 +10,7 @@ export function usersPage(page) {
       action: 'Delete user',
       name,
       text: 'The user can no longer log in. Its ACLs and quotas remain.',
-      submit: () => post('user/delete', { name }).then(() => `Deleted user ${name}`),
+      submit: ({ accepted }) => post('user/delete', { name, accepted }).then(() => `Deleted user ${name}`),
     });
   const list = table({
     filter: 'Filter users',
