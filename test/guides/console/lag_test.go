@@ -136,7 +136,7 @@ func TestEveryViewHasTheTrueLag(t *testing.T) {
 		name := fmt.Sprintf(`kafka_consumergroup_current_offset{consumergroup=%q,topic="orders",partition="0"}`, group)
 		poll.Until(t, "the metrics have the lag of "+group, func() bool {
 			metrics := node.Metrics()
-			return metrics[`kafka_topic_partition_current_offset{topic="orders",partition="0"}`]-metrics[name] == 400
+			return metrics[`moldau_partition_records_end_offset{topic="orders",partition="0"}`]-metrics[name] == 400
 		})
 	}
 
