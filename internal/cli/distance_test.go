@@ -96,7 +96,7 @@ func TestMissingLagsAreReported(t *testing.T) {
 	s, link := newDistantShell(t)
 	s.fillCluster(1)
 	link.ignored.Store(int32(kmsg.ListOffsets))
-	s.expectOutput("group list", exitOK, `(?s)wide1 .* -\n.*warning: some lags are missing.*--timeout`)
+	s.expectOutput("group list", exitOK, `(?s)wide1 .* unknown\n.*warning: some lags are missing.*--timeout`)
 }
 
 // The responses take longer than the interval at which the command looks for gaps at the ends of partitions.

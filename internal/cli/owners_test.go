@@ -181,14 +181,14 @@ func TestConnectorsOwnTheirTopicsAndGroups(t *testing.T) {
 	s := newApplyShell(t)
 	const position = "moldau-pg-source-office.position"
 	s.mustRun("", "topic", "create", "office.public.invoices", "_moldau_pg_status", position, "_mine", "a-b-changelog")
-	s.mustRun("", "group", "seek", "moldau-pg-sink-archive", "--topic", "office.public.invoices", "--to", "start")
+	s.mustRun("", "group", "seek", "moldau-pipe-archive", "--topic", "office.public.invoices", "--to", "start")
 	s.matchSteps([]step{
 		{"topic list", exitOK, `SIZE\n_mine .*\na-b-changelog .*\noffice.public.invoices .*\n\nNot shown: 3 internal`},
 		{"cluster info", exitOK, `topics +3 and 3 internal, with`},
 		{"export --only topics", exitOK, `topics:\n  - name: _mine\n(    .*\n)+  - name: office\.\S+\n(    .*\n)+[^-]*a-b-`},
 		{"topic delete -r moldau.* -y", exitFailed, `left out 1 internal topic of connector office`},
 		{"topic delete --dry-run " + position, exitOK, `warning: connector office keeps its position`},
-		{"group delete -r .* -y", exitFailed, `left out moldau-pg-sink-archive, which belongs to connector archive`},
+		{"group delete -r .* -y", exitFailed, `left out moldau-pipe-archive, which belongs to connector archive`},
 	})
 	s.apply("topics: []\n", "--prune topics --scope * --yes", exitOK, "a-b-changelog is kept")
 	s.expectOutput("topic list --internal", exitOK, `\n_mine .*\n_moldau_pg_status .*\na-b-changelog .*\nmoldau-pg.*\n$`)

@@ -57,6 +57,8 @@ func TestStreamsApplicationLifecycle(t *testing.T) {
 			if err := json.Unmarshal([]byte(r.stdout), &l); err != nil {
 				t.Fatal(err)
 			}
+		} else {
+			t.Log(r.stderr)
 		}
 		return l
 	}

@@ -82,11 +82,12 @@ func TestUndeleteReplacesNewerTopic(t *testing.T) {
 
 func TestUndeleteByPattern(t *testing.T) {
 	s := shellWithFreeSpace(t, 1<<29)
-	s.expectOutput("topic create a-empty a-old b -p 2 -c retention.ms=1d -c cleanup.policy=compact,delete", 0, "")
-	s.mustRun(`{"key":"k","value":"old","timestamp":"2020-01-01T00:00:00Z"}`, "produce", "a-old", "--json")
+	s.expectOutput("topic create a-empty b -p 2 -c retention.ms=1d", 0, "")
+	s.expectOutput("topic create a-old -p 2 -c retention.ms=1", 0, "") // it has expired before the next check
+	s.mustRun("old\n", "produce", "a-old")
 	s.expectOutput("topic delete a-empty a-old b", 0, "")
 	s.expectOutput("topic undelete --regex a-.*", exitFailed, "retention of a-old(.|\n)*-c retention.ms=-1")
-	s.expectOutput("topic undelete a-old -c retention.ms=2d", exitFailed, "would immediately delete")
+	s.expectOutput("topic undelete a-old -c retention.ms=2", exitFailed, "would immediately delete")
 	s.expectOutput("topic undelete b -c retention.ms=30", exitFailed, "would delete more records")
 	s.expectOutput("topic describe a-empty", 0, "retention.ms")
 	s.expectOutput("topic undelete --regex a-.* -c retention.ms=-1", 0, "^restored a-old .*\n$")

@@ -41,7 +41,7 @@ var Hints = []Hint{
 	{"", "delete-records", "moldau topic trim-prefix NAME --before POSITION"},
 	{"", "transaction transactions", "moldau txn list"},
 	{"", "profile", "moldau context list"},
-	{"", "start run server redpanda", "moldau serve"},
+	{"", "start server redpanda", "moldau serve"},
 	{"", "broker brokers", "moldau cluster info"},
 	{"", "health status", "moldau cluster health"},
 	{"", "configs", "moldau config describe TYPE NAME"},

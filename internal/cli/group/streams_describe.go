@@ -37,6 +37,9 @@ for example because a function does not return. A task that restores or waits fo
 		Args:              command.ArgsBetween(1, 1),
 		ValidArgsFunction: c.CompleteGroups,
 		RunE: withApplication(c, func(ctx context.Context, cl *command.Client, a *streamsadmin.Application) error {
+			if err := a.CheckIsApplication(); err != nil {
+				return err
+			}
 			d := streamsadmin.Describe(ctx, cl.Admin, a)
 			return c.PrintWithSuggestedCommands(d, func(w io.Writer) { writeApplication(w, d, a) })
 		}),
@@ -50,9 +53,6 @@ func withApplication(
 ) func(*cobra.Command, []string) error {
 	return c.WithClient(func(ctx context.Context, cl *command.Client, args []string) error {
 		a, err := streamsadmin.Load(ctx, cl.Admin, args[0], c.Now())
-		if err == nil {
-			err = a.CheckIsApplication()
-		}
 		if err != nil {
 			return err
 		}

@@ -117,7 +117,7 @@ func (cl *Client) ResolveEnd(
 	return ends, nil
 }
 
-// findEndOfLateRecords returns an offset in r at which RangeEndRecords offsets have no record before a time, or its end.
+// findEndOfLateRecords returns an offset in r after which a sample has no record before a time, or the end of r.
 func (cl *Client) findEndOfLateRecords(
 	ctx context.Context, topic string, partition int32, r OffsetRange, millis int64,
 ) int64 {

@@ -283,8 +283,8 @@ var brokerMutants = []mutant{
 	{
 		name:    "unclean-replica-eligible",
 		bug:     "a replica stays eligible for a clean election after a power loss",
-		oldText: "lostWrites := before == nil || previous != before.Epoch",
-		newText: "lostWrites := before == nil && previous < 0",
+		oldText: "lostWrites := !keptAllWrites && !synced[c.topic.ID]",
+		newText: "lostWrites := !keptAllWrites && len(synced) < 0",
 		tests:   []string{"TestRandomFailures"},
 	},
 	{

@@ -36,8 +36,8 @@ var replicationMutants = []mutant{
 	{
 		name:    "suspicion-ignores-min-isr",
 		bug:     "the controller removes a broker that seems unhealthy from an ISR of the minimum size",
-		oldText: "len(c.isr) > floor && ",
-		newText: "floor > 0 && ",
+		oldText: "len(c.isr) > c.membersToDoWithout(id)",
+		newText: "c.membersToDoWithout(id) > 0",
 		tests:   simulated,
 	},
 	{
@@ -106,8 +106,8 @@ var replicationMutants = []mutant{
 	{
 		name:    "unclean-broker-stays-in-elr",
 		bug:     "a broker that may have lost records in a crash stays in the ELR",
-		oldText: "lostWrites := before == nil || previous != before.Epoch",
-		newText: "lostWrites := before == nil && previous < 0",
+		oldText: "lostWrites := !keptAllWrites && !synced[c.topic.ID]",
+		newText: "lostWrites := !keptAllWrites && len(synced) < 0",
 		tests:   simulated,
 	},
 	{
