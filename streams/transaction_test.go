@@ -5,6 +5,7 @@ import (
 	"iter"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -57,14 +58,15 @@ func TestFailureAbortsTransaction(t *testing.T) {
 	t.Parallel()
 	written := make(chan struct{}, 10)
 	b := NewBuilder()
-	FlatMapValues(stringSource(b, "in"), largeValues).To("out")
+	var sendNext func() // so that the order of the tasks does not matter
+	FlatMapValues(stringSource(b, "in").Peek(func(string, string) { sendNext() }), largeValues).To("out")
 	stringSource(b, "then").Peek(func(string, string) {
 		<-written
 		panic("enough")
 	})
 	s := newTestApp(t, b, 1, "in", "then", "out")
 	s.send("in", 0, parseRecord("a=x@1"))
-	s.send("then", 0, parseRecord("a=x@1"))
+	sendNext = sync.OnceFunc(func() { s.send("then", 0, parseRecord("a=x@1")) })
 	s.cluster.Fail = func(request string, done bool) error {
 		if request == "Produce" && done {
 			written <- struct{}{}

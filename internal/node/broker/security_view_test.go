@@ -143,7 +143,7 @@ func TestOmittedAllowEveryoneStopsTheRollingRestart(t *testing.T) {
 			c := startCluster(t, 3)
 			c.restartWith(1, denying...)
 			c.restartWith(2, denying...)
-			c.restartWith(3) // the active controller is now one with an authorizer
+			c.restartWith(3, "authorizer.class.name=none") // the active controller is now one with an authorizer
 			c.expectLockout(3)
 			acl := kadm.NewACLs().Topics("orders").ResourcePatternType(kadm.ACLPatternLiteral).
 				Allow("User:shop").Operations(kadm.OpWrite)
