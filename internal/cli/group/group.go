@@ -16,6 +16,7 @@ import (
 	"github.com/moldau/moldau/internal/client/ownership"
 	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/kit/humanize"
+	"github.com/moldau/moldau/internal/proto/connectorname"
 )
 
 // New returns the command `moldau group`.
@@ -34,6 +35,7 @@ func newGroupList(c *command.CLI) *cobra.Command {
 		Use:   "list [NAME...]",
 		Short: "List consumer groups and share groups with their lag",
 		Long: `List all groups, or those of the named ones that exist.
+The groups in which connectors only coordinate their processes need a name or a pattern.
 
 LAG is the number of records that are waiting. It is unknown, or at least a number, if the group has
 no offset in a partition with records, or if a broker has not reported them.
@@ -50,7 +52,10 @@ With --regex, each argument is a regular expression (RE2) that must match a whol
 			if !admin.IsUsableList(listErr) {
 				return admin.Translate(listErr)
 			}
-			groups = slices.DeleteFunc(groups, func(g admin.GroupSummary) bool { return !selected.Matches(g.Name) })
+			groups = slices.DeleteFunc(groups, func(g admin.GroupSummary) bool {
+				isHidden := len(selected.Args) == 0 && connectorname.IsBookkeepingGroup(g.Name)
+				return isHidden || !selected.Matches(g.Name)
+			})
 			measured := cl.Admin.MeasureGroups(ctx, groups)
 			return errors.Join(c.Print(measured, func(w io.Writer) { writeGroupList(w, measured) }), listErr)
 		}),

@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/cli/command"
-	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/store/logdir"
 	"github.com/moldau/moldau/internal/tools/logtool"
 )

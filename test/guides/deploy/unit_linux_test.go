@@ -24,7 +24,7 @@ func TestConnectorUnitRefusesBackslashesOfAPipe(t *testing.T) {
 	must(t, os.WriteFile(unit, []byte(local.Replace(string(text))), 0o644))
 	verify := exec.Command("systemd-analyze", "verify", unit)
 	verify.Env = append(os.Environ(), "SYSTEMD_LOG_LEVEL=debug") // prints the unit
-	dump, err := verify.Output() // its log on standard error would split a line
+	dump, err := verify.Output()                                 // its log on standard error would split a line
 	must(t, err)
 	check := regexp.MustCompile(`ExecStartPre:\s+Command Line: (.*)`).FindSubmatch(dump)
 	if check == nil {

@@ -303,7 +303,7 @@ func checkRoutesAreCovered(t *testing.T) {
 	check(t, err)
 	source, err := os.ReadFile(filepath.Join(root, "internal/web/console/routes.go"))
 	check(t, err)
-	routes := regexp.MustCompile(`(?:"GET |recordsRoute = "POST )/api/([^"]+)"`).FindAllSubmatch(source, -1)
+	routes := regexp.MustCompile(`(?:"GET |recordsRoute += "POST )/api/([^"]+)"`).FindAllSubmatch(source, -1)
 	covered := map[string]bool{}
 	for _, f := range routeFacts() {
 		route, _, _ := strings.Cut(f.path, "?")

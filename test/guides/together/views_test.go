@@ -25,6 +25,7 @@ var excusedCommands = map[string]string{
 		client unsubscribe, cluster add-voter, cluster remove-voter, cluster set-aside delete, cluster unregister,
 		config set, iceberg forget, iceberg sink, mirror alter, mirror create, mirror delete, mirror failover,
 		mirror promote, mirror resume, mirror resync, pg dismiss, pg forget, pg resync, pipe forget,
+		hook forget, run forget,
 		queue create, queue delete, queue pause,
 		queue purge, queue resume, queue work, quota delete, quota set, schema delete, schema register, streams accept,
 		streams skip, token create, token renew, token revoke, txn abort, user create, user delete, user set-password`,
@@ -120,6 +121,8 @@ func groupViews() []view {
 		{line: "pg source office --dsn-file office.dsn --tables public.invoices --check", text: `preconditions hold`, json: `^\[]$`},
 		{line: "pg sink archive --dsn-file archive.dsn --topics office.public.invoices --check", text: `preconditions hold`, json: `^\[]$`},
 		{line: "pipe status", text: `no connectors`, json: `^\[]$`},
+		{line: "hook status", text: `no connectors`, json: `^\[]$`},
+		{line: "run status", text: `sink +archive`, json: `"name":"archive"`},
 		{line: "iceberg status", text: `no connectors`, json: `^\[]$`},
 	}
 }
