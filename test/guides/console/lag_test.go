@@ -133,10 +133,11 @@ func TestEveryViewHasTheTrueLag(t *testing.T) {
 	awaitLag(t, "stopped", views, admin.Lag{Records: 400})
 	for _, group := range []string{"billing", "app", "moldau-pipe-copy", "moldau-pg-sink-archive"} {
 		// rules.yml records the lag from these.
-		name := fmt.Sprintf(`kafka_consumergroup_current_offset{consumergroup=%q,topic="orders",partition="0"}`, group)
+		offset := fmt.Sprintf(`kafka_consumergroup_current_offset{consumergroup=%q,topic="orders",partition="0"} 5`, group)
 		poll.Until(t, "the metrics have the lag of "+group, func() bool {
-			metrics := node.Metrics()
-			return metrics[`moldau_partition_records_end_offset{topic="orders",partition="0"}`]-metrics[name] == 400
+			_, metrics := node.Page("/metrics")
+			return strings.Contains(metrics, offset+"\n") &&
+				strings.Contains(metrics, `moldau_partition_records_end_offset{topic="orders",partition="0"} 405`)
 		})
 	}
 
