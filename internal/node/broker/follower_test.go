@@ -97,8 +97,8 @@ func (rt *replicatedTopic) awaitIdentical() {
 	})
 }
 
-// write produces a record with a key, and a tombstone if value is empty.
-func (rt *replicatedTopic) write(client *kgo.Client, key, value string) {
+// write produces a record with a key, and a tombstone if value is empty. It returns the offset.
+func (rt *replicatedTopic) write(client *kgo.Client, key, value string) moldau.Offset {
 	rt.t.Helper()
 	r := &kgo.Record{Topic: "t", Key: []byte(key)}
 	if value != "" {
@@ -107,6 +107,7 @@ func (rt *replicatedTopic) write(client *kgo.Client, key, value string) {
 	if err := client.ProduceSync(rt.context(), r).FirstErr(); err != nil {
 		rt.t.Fatal(err)
 	}
+	return moldau.Offset(r.Offset)
 }
 
 // uncompressedClient returns a client whose values can be found in the batches.
@@ -300,7 +301,8 @@ func TestAbsentFollowerDoesNotKeepDeletedRecords(t *testing.T) {
 		c.awaitIdentical()
 		c.stop(c.third)
 		c.check(txn.EndTransaction(c.context(), kgo.TryAbort))
-		c.write(client, "deleted", "")
+		// The marker follows the response, so the tombstone may come before or after it.
+		tombstone := c.write(client, "deleted", "")
 		c.stop(c.first) // the new leader has never seen the absent follower
 		c.start(c.first)
 		c.compactAway(client, "deleted", c.first, c.second)
@@ -317,9 +319,8 @@ func TestAbsentFollowerDoesNotKeepDeletedRecords(t *testing.T) {
 		c.stop(c.third)
 		c.start(c.third)
 		c.awaitISR("t", 0, 3)
-		const tombstoneEnd = 5 // after three records, a marker and the tombstone
-		if removed := c.replica(c.third).Log().RemovedTombstones(); removed.End != tombstoneEnd || removed.KnownFrom > 0 {
-			c.t.Errorf("the copy reports the removed tombstones %+v", removed)
+		if removed := c.replica(c.third).Log().RemovedTombstones(); removed.End != tombstone+1 || removed.KnownFrom > 0 {
+			c.t.Errorf("the copy reports the removed tombstones %+v, want only offset %d", removed, tombstone)
 		}
 	})
 }
