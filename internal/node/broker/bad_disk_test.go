@@ -46,11 +46,12 @@ func TestPartitionDependsOnlyOnItsOwnDisk(t *testing.T) {
 			onBad = append(onBad, &kgo.Record{Topic: "busy", Partition: i, Value: make([]byte, 500<<10)})
 		}
 	}
-	c.produce("t", "a")
 	for _, to := range []string{"/data/b", "/data/a"} {
+		c.produce("t", "a") // waits until the log is loaded, before which a move is refused
 		var moves kadm.AlterReplicaLogDirsReq
 		moves.Add(to, kadm.TopicsSet{"t": {0: {}}})
-		if _, err := kadm.NewClient(c.client()).AlterBrokerReplicaLogDirs(c.context(), 1, moves); err != nil {
+		moved, err := kadm.NewClient(c.client()).AlterBrokerReplicaLogDirs(c.context(), 1, moves)
+		if err := errors.Join(err, moved["t"][0].Err); err != nil {
 			t.Fatal(err)
 		}
 		c.await("the move has ended", func() bool { return c.replicaOn(1, "t").LogDir().Path == to })
