@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -354,7 +355,10 @@ func TestJournalIsReplayedOnlyWhileEarlierReleasesRefuseTheDirectory(t *testing.
 			t.Errorf("with version %s, %d logs have entries", props[formatKey], len(contents.Logs))
 		}
 	}
+	var checking sync.Mutex // the logs are replayed in parallel
 	fsys.SetHook(func(memfs.Op) error {
+		checking.Lock()
+		defer checking.Unlock()
 		for _, keep := range memfs.Keeps {
 			check(fsys.Crash(keep, 1))
 		}
