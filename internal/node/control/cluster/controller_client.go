@@ -82,6 +82,8 @@ func (c *ControllerClient) retry(ctx context.Context, attempt func(quorum.Voter)
 	var previous <-chan struct{}
 	for backoff := retryBackoffMin; ; backoff = min(2*backoff, retryBackoffMax) {
 		leader, changed := c.opt.Metadata.Raft().WatchLeader()
+		// This node becomes the active controller only after the quorum has announced its leadership.
+		_, activated := c.opt.Metadata.activeEpoch.watch()
 		if changed != previous { // each change of the leader brings a new channel
 			previous = changed
 			backoff = retryBackoffMin
@@ -96,7 +98,7 @@ func (c *ControllerClient) retry(ctx context.Context, attempt func(quorum.Voter)
 			}
 			cause = err
 		}
-		c.sleep(ctx, backoff, changed)
+		c.sleep(ctx, backoff, changed, activated)
 		if ctx.Err() != nil {
 			return fmt.Errorf("%w: %w", ErrNoController, cause)
 		}
@@ -161,18 +163,19 @@ func (c *ControllerClient) awaitOutage(ctx context.Context, d time.Duration) err
 				return ErrNoController
 			}
 		}
-		c.sleep(ctx, wait, changed)
+		c.sleep(ctx, wait, changed, nil /* activated */)
 	}
 	return context.Cause(ctx)
 }
 
-// sleep waits until d has passed, changed is closed or ctx ends.
-func (c *ControllerClient) sleep(ctx context.Context, d time.Duration, changed <-chan struct{}) {
+// sleep waits until d has passed, one of the channels is closed or ctx ends.
+func (c *ControllerClient) sleep(ctx context.Context, d time.Duration, changed, activated <-chan struct{}) {
 	timer := c.opt.Env.Clock.NewTimer(d)
 	defer timer.Stop()
 	select {
 	case <-timer.C():
 	case <-changed:
+	case <-activated:
 	case <-ctx.Done():
 	}
 }
