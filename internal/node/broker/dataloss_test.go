@@ -41,7 +41,8 @@ func newCrashTest(t *testing.T, versions *kversion.Versions) *crashTest {
 	createTopic(t, client(t, c.b), "orders", 1)
 	createTopic(t, client(t, c.b), "ledger", 1)
 	c.setFlushMessages("ledger", "1")
-	c.producer = copier{client(t, c.b, kgo.TransactionalID("copier"), kgo.MaxVersions(versions)), t}
+	longest := kgo.TransactionTimeout(15 * time.Minute) // one transaction may span many restarts
+	c.producer = copier{client(t, c.b, kgo.TransactionalID("copier"), kgo.MaxVersions(versions), longest), t}
 	return c
 }
 
