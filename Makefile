@@ -35,7 +35,7 @@ SLOWEST  := ./streams/internal/batchtest ./streams $(BROKER) ./internal/cli
 TEST_ALL  = $(TEST) -tags synctests -p $(JOBS) $(SLOWEST) ./...
 
 .DEFAULT_GOAL := help
-.PHONY: help build build-iceberg wheel test-iceberg demo lint lint-scripts check test test-all test-interop archives test-nightly test-upstream test-long smoke smoke-wine smoke-arm64 release test-release release-checks lint-release site test-docs race race-compile bench bench-streams fuzz soak topologies sim faults powerloss chaos endurance mutate docs cross clean
+.PHONY: help build build-iceberg wheel test-iceberg demo lint lint-scripts check test test-all test-interop archives test-nightly test-upstream test-long smoke smoke-wine smoke-arm64 release test-release release-checks lint-release site test-docs race bench bench-streams fuzz soak topologies sim faults powerloss chaos endurance mutate docs cross clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -197,10 +197,6 @@ RACEFLAGS ?= -short
 # (golang.org/issue/78156). It compares happens-before relations, so it also finds races on one.
 race: ## run the short tests of the broker and the streams runtime with the race detector (needs a C compiler)
 	@CGO_ENABLED=1 $(TEST) -race -cpu 1 $(RACEFLAGS) -timeout 30m $(RACED)
-
-# This fills the build cache for `make race`. CI runs it beside the other tests.
-race-compile:
-	@CGO_ENABLED=1 $(GO) list -race -export -test -deps $(RACED) >/dev/null
 
 bench: ## benchmark Moldau against Apache Kafka and the hardware limit
 	$(GO) run ./bench start $(filter -quick,$(BENCHFLAGS))
