@@ -186,8 +186,14 @@ func (ts *Transactions) noteOutcome(tx *txn, topic string, endMs int64) {
 	if tx.state != PrepareAbort {
 		return
 	}
+	// A restored partition takes a marker only after it has resolved its interrupted transaction. So an abort
+	// in the restored topic says nothing about the partitions that have yet to ask.
+	var marked ident.TopicID
+	if t := tx.topics[topic]; t != nil && tx.beganHere && !sawDeletion {
+		marked = t.ID
+	}
 	for k, m := range tx.missed { // order does not matter: the entries are independent
-		mayShareLog := k.producer == tx.dataProducer() && k.topic == topic
+		mayShareLog := k.producer == tx.dataProducer() && k.topic == topic && m.topicID != marked
 		isTooLate := tx.beganHere && tx.started.UnixMilli() > m.sinceMs+leaderLagMaxMs
 		if mayShareLog && !isTooLate && m.outcome == OutcomeCommitted {
 			m.outcome = OutcomeUnknown

@@ -326,6 +326,25 @@ func TestLaterAbortInNewerTopicKeepsTheCommit(t *testing.T) {
 	}
 }
 
+// One partition of the restored topic still has no leader when the producer aborts a transaction in another.
+func TestAbortInRestoredTopicKeepsTheCommit(t *testing.T) {
+	for seed := range uint64(100) {
+		m := newDeletionModel(deletionScenario{version: 1}, seed)
+		if _, ok := m.run(); !ok {
+			continue
+		}
+		m.add([]moldau.TopicPartition{{Topic: "orders", Partition: 1}})
+		m.apply(m.ts.EndTransaction(m.now, 1, &End{ID: "shop", Producer: m.producer, Version: m.version}))
+		markers := m.ts.Tick(m.now).Effects[0].(*Markers)
+		m.apply(m.ts.OnMarkersWritten(m.now, 1, markers, markers.Partitions))
+
+		query := []Interrupted{{Producer: m.producer, Partition: ordersPartition, DeletedMs: m.deletedMs}}
+		if outcome := m.apply(m.ts.FindOutcomes(1, query)).([]Outcome)[0]; outcome != OutcomeCommitted {
+			t.Fatalf("seed %d: the outcome is %d", seed, outcome)
+		}
+	}
+}
+
 // The controller's clock is ahead, so the producer's next transaction seems to have begun before the deletion.
 // The records of the missed commit must not wait for its outcome.
 func TestNextTransactionDoesNotTakeOverMissedCommit(t *testing.T) {
