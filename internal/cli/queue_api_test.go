@@ -38,9 +38,9 @@ func TestWorkCallsAnAPI(t *testing.T) {
 	}))
 	defer api.Close()
 	s.do("queue create jobs")
-	s.mustRun(`{"key":{"id":1},"value":{"v":7}}
-		{"key":{"id":2},"value":{"v":8}}
-		{"key":{"id":3},"value":null}`, "produce", "jobs", "--json")
+	s.mustRun(`{"key":{"id":3},"value":null}
+		{"key":{"id":1},"value":{"v":7}}
+		{"key":{"id":2},"value":{"v":8}}`, "produce", "jobs", "--json")
 	login := "token_url=" + api.URL + "/token\r\nclient_id=a\r\naudience=shop\r\nclient_secret="
 	s.env = append(s.env, "RIGHT="+login+"hush", "WRONG="+login+"whisper")
 	work := []string{"queue", "work", "jobs", "--post", api.URL + `/orders/\(.key.id)`, "--method", "PUT", "--max", "3",
@@ -51,7 +51,9 @@ func TestWorkCallsAnAPI(t *testing.T) {
 	}
 	s.mustRun("", append(work, "RIGHT")...)
 	slices.Sort(calls)
-	if want := []string{"DELETE /orders/3 jobs", "PUT /orders/1 1-7", "PUT /orders/2 2-8"}; !slices.Equal(calls, want) {
+	// The first 404 could have come from a wrong URL.
+	want := []string{"DELETE /orders/3 jobs", "DELETE /orders/3 jobs", "PUT /orders/1 1-7", "PUT /orders/2 2-8"}
+	if !slices.Equal(calls, want) {
 		t.Errorf("got %q, want %q", calls, want)
 	}
 	if took := times[2].Sub(times[0]); took < 100*time.Millisecond {
@@ -62,4 +64,17 @@ func TestWorkCallsAnAPI(t *testing.T) {
 	s.mustRun(strings.Repeat("a\n", 6), "produce", "jobs")
 	s.refuses("queue work jobs --post "+api.URL+`/\(.value.typo)`, `\(.value.typo) in the URL has no value`)
 	s.awaitKept("jobs", 6)
+}
+
+func TestWorkKeepsADeletionForAWrongURL(t *testing.T) {
+	s := newQueueShell(t, 1)
+	api := httptest.NewServer(http.NotFoundHandler())
+	defer api.Close()
+	s.do("queue create jobs")
+	s.mustRun(`{"key":{"id":3},"value":null}`, "produce", "jobs", "--json")
+	r := s.run("", "queue", "work", "jobs", "--post", api.URL+`/typo/\(.key.id)`, "--method", "PUT", "--idle", "100ms")
+	if r.code != exitFailed || !strings.Contains(r.stderr, "HTTP 404 for a deletion") {
+		t.Errorf("got %+v", r)
+	}
+	s.awaitKept("jobs", 1)
 }

@@ -3,7 +3,6 @@ package worker
 import (
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -30,24 +29,6 @@ func TestARecordStaysInItsPartOfTheURL(t *testing.T) {
 		if (err != nil) != (want == "") || (err == nil && request.URL.String() != "https://a/orders/"+want+"/x?q=%2F%26%3D") {
 			t.Errorf("%.20q gives %v, %v", key, request, err)
 		}
-	}
-}
-
-func TestAWrongURLLosesNoDeletions(t *testing.T) {
-	t.Parallel()
-	deleting, putting, h := Endpoint{Method: "DELETE"}, Endpoint{Method: "PUT"}, new(health)
-	if deleting.meaningOf("DELETE", 404, h) != isRefused || putting.meaningOf("DELETE", 404, h) != isAbsent {
-		t.Error("before a success, only a tombstone may be absent")
-	}
-	h.noteSuccess(recordID{}, time.Now())
-	if deleting.meaningOf("DELETE", 404, h) != isAbsent {
-		t.Error("after a success, 404 must count as done")
-	}
-	for offset := range int64(outageRecords) {
-		h.noteFailure(recordID{offset: offset}, outcome{meaning: isRefused, status: 404}, time.Now())
-	}
-	if putting.meaningOf("DELETE", 404, h) != isRefused {
-		t.Error("a deletion must wait while all records get 404")
 	}
 }
 

@@ -134,13 +134,15 @@ func contentType(value []byte) string {
 	}
 }
 
-// meaningOf takes a repeated deletion for done, as it does that of a row that the endpoint has never had.
-func (e *Endpoint) meaningOf(method string, status int, h *health) meaning {
+// meaningOf adds what the method and the user's own statuses say.
+func (e *Endpoint) meaningOf(method string, status int) meaning {
 	isDone := slices.Contains(e.DoneStatuses, status)
 	isMissing := status == http.StatusNotFound || status == http.StatusGone
 	switch {
-	case isMissing && (isDone || (method == http.MethodDelete && h.trustsAbsence(e.Method))):
+	case isMissing && isDone:
 		return isAbsent
+	case isMissing && method == http.MethodDelete:
+		return mayBeAbsent
 	case isDone:
 		return isAccepted
 	}

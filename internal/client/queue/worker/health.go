@@ -2,7 +2,6 @@ package worker
 
 import (
 	"math"
-	"net/http"
 	"sync"
 	"time"
 )
@@ -40,6 +39,9 @@ type health struct {
 		pausedUntil time.Time // as the endpoint has asked
 		// retries is a moving average of how often the records that have succeeded had failed before.
 		retries float64
+
+		absences      map[recordID]*absence // at most suspectsMax
+		unconfirmedAt time.Time             // when one of those was last repeated in vain
 	}
 }
 
@@ -83,6 +85,9 @@ type verdict struct {
 func (h *health) admit(id recordID, now time.Time) (maySend bool, postponement time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	if wait := h.holdDeletionLocked(id, now); wait > 0 {
+		return false, wait
+	}
 	switch s := h.mu.streak; {
 	case now.Before(h.mu.pausedUntil):
 		return false, 0
@@ -117,23 +122,13 @@ func (h *health) noteSuccess(id recordID, sent time.Time) (endsOutage bool) {
 		h.mu.retries += weight * float64(s.failures)
 	}
 	delete(h.mu.suspects, id)
+	delete(h.mu.absences, id)
 	if sent.After(h.mu.lastSuccess) {
 		h.mu.lastSuccess = sent
 	}
 	endsOutage = h.mu.streak != nil && !h.mu.streak.outageSince.IsZero()
 	h.mu.streak = nil
 	return endsOutage
-}
-
-// trustsAbsence reports whether a 404 for a deletion concerns its record, and not the URL. If the method of the
-// other records is DELETE too, none of them would reveal a wrong URL, so one must have succeeded.
-func (h *health) trustsAbsence(otherMethod string) bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if otherMethod == http.MethodDelete {
-		return !h.mu.lastSuccess.IsZero()
-	}
-	return h.mu.streak == nil || h.mu.streak.refused < outageRecords
 }
 
 // noteAbsence is no evidence against other records. It ends only an outage that a wrong URL cannot explain.
@@ -155,6 +150,7 @@ func (h *health) noteFailure(id recordID, o outcome, now time.Time) verdict {
 	if end := now.Add(o.retryAfter); end.After(h.mu.pausedUntil) {
 		h.mu.pausedUntil = end
 	}
+	delete(h.mu.absences, id)
 	s := h.suspectLocked(id)
 	isRepeated := s.failures > 0 && s.status == o.status && o.meaning != endpointIsBusy
 	isRepeated = isRepeated && (o.meaning != mayPass || h.isBeyondChanceLocked(s.failures+1))
@@ -251,7 +247,7 @@ func (h *health) isFailing(now time.Time) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	hasFailed := h.mu.streak != nil && now.Sub(h.mu.streak.last) < 3*postponementMax
-	return hasFailed || now.Before(h.mu.pausedUntil)
+	return hasFailed || now.Before(h.mu.pausedUntil) || h.hasStuckDeletionLocked(now)
 }
 
 // lastFailure returns "" unless isFailing.
@@ -261,8 +257,11 @@ func (h *health) lastFailure(now time.Time) string {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.mu.streak == nil {
-		return "it has asked for a pause"
+	switch {
+	case h.mu.streak != nil:
+		return h.mu.streak.lastText
+	case h.hasStuckDeletionLocked(now):
+		return "it does not find what is to be deleted, and has accepted no record that shows the URL to be right"
 	}
-	return h.mu.streak.lastText
+	return "it has asked for a pause"
 }

@@ -20,6 +20,7 @@ type modelRecord struct {
 	due            time.Duration
 	attempts       int
 	isDone, isDead bool
+	method         string
 }
 
 // newModel returns a queue whose records arrive at the given times.
@@ -52,7 +53,13 @@ func (m *model) deliver(offset int, answer func(int) int) {
 	}
 	m.requests++
 	status := answer(offset)
-	o := outcome{meaning: meaningOf(status), status: status}
+	o := outcome{meaning: new(Endpoint).meaningOf(r.method, status), status: status}
+	if o.meaning == mayBeAbsent {
+		m.health.noteAbsence(id)
+		r.isDone = m.health.confirmAbsence(id, m.clock())
+		r.due = m.now + probeIntervalMin
+		return
+	}
 	if o.meaning == isAccepted {
 		m.health.noteSuccess(id, m.clock())
 		r.isDone = true

@@ -32,7 +32,8 @@ type meaning int
 
 const (
 	isAccepted       meaning = iota
-	isAbsent                 // there is nothing to delete, which a wrong URL would say too
+	isAbsent                 // done, as the user has said, but no sign that the URL is right
+	mayBeAbsent              // there is nothing to delete, which a wrong URL would say too
 	settingsAreWrong         // no request with this URL, method and login can succeed
 	endpointIsBusy           // or unreachable, which says nothing about the record
 	mayPass                  // the same request may succeed later

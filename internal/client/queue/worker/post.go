@@ -65,6 +65,7 @@ func (r *runner) post(ctx context.Context, d *delivery) (kgo.AckStatus, error) {
 	if o.status == http.StatusUnauthorized && o.hadOldToken {
 		o = r.send(ctx, d)
 	}
+	status := kgo.AckAccept
 	endsOutage := false
 	switch {
 	case o.status == 0 && ctx.Err() != nil && !errors.Is(context.Cause(ctx), errTimeout):
@@ -73,13 +74,27 @@ func (r *runner) post(ctx context.Context, d *delivery) (kgo.AckStatus, error) {
 		endsOutage = r.health.noteSuccess(d.id(), sent)
 	case o.meaning == isAbsent:
 		endsOutage = r.health.noteAbsence(d.id())
+	case o.meaning == mayBeAbsent:
+		endsOutage = r.health.noteAbsence(d.id())
+		status = r.judgeDeletion(d, o)
 	default:
 		return r.judge(d, o)
 	}
 	if endsOutage {
 		r.warnf("the endpoint accepts records again")
 	}
-	return kgo.AckAccept, nil
+	return status, nil
+}
+
+// judgeDeletion returns the acknowledgement for a deletion whose object the endpoint has not found.
+func (r *runner) judgeDeletion(d *delivery, o outcome) kgo.AckStatus {
+	if r.health.confirmAbsence(d.id(), time.Now()) {
+		return kgo.AckAccept
+	}
+	if !r.health.hasSucceeded() { // otherwise it is too common for the log
+		d.failure = o.text + " for a deletion, which waits until another request shows that the URL is right"
+	}
+	return d.postpone(probeIntervalMin)
 }
 
 func (r *runner) send(ctx context.Context, d *delivery) outcome {
@@ -108,7 +123,7 @@ func (r *runner) send(ctx context.Context, d *delivery) outcome {
 	default:
 		return outcome{meaning: mayPass, text: "the request has failed: " + withoutURL(err).Error()}
 	}
-	o := outcomeOf(response, r.Post.meaningOf(request.Method, response.StatusCode, &r.health))
+	o := outcomeOf(response, r.Post.meaningOf(request.Method, response.StatusCode))
 	if o.status == http.StatusUnauthorized && token != nil {
 		r.tokens.drop(token)
 		o.hadOldToken = !isNewToken
