@@ -211,6 +211,10 @@ func (m *Mapping) convert(r *Record, in input, output any, values *valueWriter) 
 	}
 	if isChanged("value") && r.Source.Value != nil {
 		result.Value, err = values.write(before["value"], in.withoutOmitted(after["value"]))
+		change := valueChange{selection: values.selection}
+		change.before, _ = before["value"].(map[string]any)
+		change.after, _ = after["value"].(map[string]any)
+		result.Headers = change.maskSourceHeaders(result.Headers)
 	}
 	return result, err
 }

@@ -3,10 +3,8 @@ package recordjson
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -123,40 +121,6 @@ const beforeObject = "\ufeff[ \t\r\n"
 
 func startsLikeJSON(b []byte) bool {
 	return bytes.HasPrefix(bytes.TrimLeft(b, beforeObject), []byte("{"))
-}
-
-// The headers of `moldau pg source` describe the change, and not the row.
-const (
-	sourceHeaderPrefix = "pg."
-	omittedHeader      = sourceHeaderPrefix + "omitted"
-)
-
-// addOmitted sets the fields that a source has left out of a JSON value to null, as they are in Avro.
-func (in *input) addOmitted(headers []kgo.RecordHeader) {
-	value, isObject := in.members["value"].(map[string]any)
-	for _, h := range headers {
-		var names []string
-		if !isObject || h.Key != omittedHeader || json.Unmarshal(h.Value, &names) != nil {
-			continue
-		}
-		for _, name := range names {
-			if _, isPresent := value[name]; !isPresent {
-				value[name] = nil
-				in.omitted = append(in.omitted, name)
-			}
-		}
-	}
-}
-
-// withoutOmitted undoes addOmitted in the value of a result.
-func (in *input) withoutOmitted(value any) any {
-	object, isObject := value.(map[string]any)
-	if !isObject || len(in.omitted) == 0 {
-		return value
-	}
-	object = maps.Clone(object)
-	maps.DeleteFunc(object, func(name string, v any) bool { return v == nil && slices.Contains(in.omitted, name) })
-	return object
 }
 
 // runOnTombstone is run for a record that must pass although it lacks a masked header. That header may have

@@ -70,6 +70,20 @@ func TestMasks(t *testing.T) {
 			edit: `.value.a |= ascii_downcase | del(.value.b)`, value: `{"b":1}`, headers: `pg.omitted=["a"]`,
 			want: `{} pg.omitted=["a"]`,
 		},
+		{
+			edit: `.value |= {a, c}`, value: `{"a":1,"b":2}`, headers: `pg.types={"a":"int","b":"int"} pg.omitted=["c","d"] pg.op=u`,
+			want: `{"a":1} pg.types={"a":"int"} pg.omitted=["c"] pg.op=u`,
+		},
+		{
+			edit: `del(.value.b, .value.d)`, value: `{"a":1,"b":2}`, headers: `pg.types={"a":"int","b":"int"} pg.omitted=["d"]`,
+			want: `{"a":1} pg.types={"a":"int"}`,
+		},
+		{
+			edit: `.value.b = "*" | del(.value.c)`, value: `{"a":1,"b":2,"c":3}`, headers: `pg.exact={"a":"NaN","b":"NaN","c":"NaN"}`,
+			want: `{"a":1,"b":"*"} pg.exact={"a":"NaN"}`,
+		},
+		{edit: `.value = {id: .key}`, key: "k", value: `{"a":1}`, headers: `pg.types={"a":"int"}`, want: `k{"id":"k"}`},
+		{edit: `.value |= .a`, value: `{"a":1}`, headers: `pg.types={"a":"int"}`, want: `1`},
 		{edit: `del(.headers.a)`, key: "k", headers: "a=1 b=2", want: "k b=2"},
 		{edit: `.headers |= del(.a)`, key: "k", headers: "A=1 pg.op=d", want: "k pg.op=d"},
 		{edit: `del(.key.a, .headers.a)`, key: `{"b":1}`, want: lacks + ".key.a;"},

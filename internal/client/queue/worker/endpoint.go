@@ -119,7 +119,9 @@ func addMetadata(h http.Header, r *kgo.Record) {
 		add("Moldau-Key", r.Key)
 	}
 	for _, header := range r.Headers {
-		add("Moldau-Header-"+url.QueryEscape(header.Key), header.Value)
+		if !recordjson.IsInternalHeader(header.Key) {
+			add("Moldau-Header-"+url.QueryEscape(header.Key), header.Value)
+		}
 	}
 }
 
