@@ -119,7 +119,7 @@ func (s *classicSim) join(r *classicClient, faults bool) {
 	req.SessionTimeoutMillis, req.RebalanceTimeoutMillis = 10_000, 15_000
 	req.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range"}}
 	a, _ := s.send(faults, func(to rsm.Ticket) Output {
-		return s.m.Join(s.now, to, Client{"c", "/host"}, req, fmt.Sprint(to))
+		return s.m.Join(s.now, to, Client{"c", "/host"}, req, NewMember{IDSuffix: fmt.Sprint(to)})
 	}).(*kmsg.JoinGroupResponse)
 	switch {
 	case a == nil: // no response yet; the client will retry

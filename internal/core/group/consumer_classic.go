@@ -83,13 +83,13 @@ func encodeClassicAssignment(m *consumer, topics *metadata.Image) []byte {
 	return a.AppendTo(nil)
 }
 
-func (c *consumerGroup) join(op *groupOp, to rsm.Ticket, client Client, req *kmsg.JoinGroupRequest, idSuffix string) {
+func (c *consumerGroup) join(op *groupOp, to rsm.Ticket, client Client, req *kmsg.JoinGroupRequest, n NewMember) {
 	if len(c.members) == 0 { // an empty consumer group becomes a classic one
 		c.writeTombstones(op)
-		op.classicGroup.join(op, to, client, req, idSuffix)
+		op.classicGroup.join(op, to, client, req, n)
 		return
 	}
-	r, rej := op.consumerOp().join(client, req, idSuffix)
+	r, rej := op.consumerOp().join(client, req, n.IDSuffix)
 	if rej != nil {
 		op.out.Records = nil // a rejected request writes nothing
 		r = &kmsg.JoinGroupResponse{ErrorCode: int16(rej.code), Generation: -1}

@@ -323,7 +323,7 @@ func (s *consumerSim) join(m *simClient, faults bool) {
 		req.MemberID = ""
 	}
 	r, _ := s.send(faults, func(to rsm.Ticket) Output {
-		return s.m.Join(s.now, to, Client{"c", "/host"}, req, fmt.Sprint(s.tickets))
+		return s.m.Join(s.now, to, Client{"c", "/host"}, req, NewMember{IDSuffix: fmt.Sprint(s.tickets)})
 	}).(*kmsg.JoinGroupResponse)
 	if r == nil {
 		return // no response yet; the client will retry

@@ -26,9 +26,17 @@ const (
 	minJoinExtension = time.Second
 )
 
+// NewMember has what the coordinator needs if the sender of a JoinGroup request becomes a new member.
+type NewMember struct {
+	IDSuffix string // unique, and the end of its member ID
+	// Waited is how long the client has been connected without joining, or 0. librdkafka connects when it
+	// starts, but joins only once one of its topics exists. That topic is newer than the member.
+	Waited time.Duration
+}
+
 // Join handles JoinGroup (G-1 to G-4). The reply is a *kmsg.JoinGroupResponse and may come from a
-// later operation. idSuffix must be unique; it is used to build the ID of a new member.
-func (gs *Groups) Join(now time.Time, to rsm.Ticket, c Client, req *kmsg.JoinGroupRequest, idSuffix string) Output {
+// later operation.
+func (gs *Groups) Join(now time.Time, to rsm.Ticket, c Client, req *kmsg.JoinGroupRequest, n NewMember) Output {
 	session := millis(req.SessionTimeoutMillis)
 	reject := func(code errcode.Code) Output {
 		return Output{
@@ -47,7 +55,7 @@ func (gs *Groups) Join(now time.Time, to rsm.Ticket, c Client, req *kmsg.JoinGro
 		return reject(errcode.InvalidSessionTimeout)
 	}
 	// The generated member id is longer than the string from the request that it starts with.
-	if max(len(deref(req.InstanceID)), len(c.ID))+len("-")+len(idSuffix) > StringBytesMax {
+	if max(len(deref(req.InstanceID)), len(c.ID))+len("-")+len(n.IDSuffix) > StringBytesMax {
 		return reject(errcode.InvalidRequest)
 	}
 	return gs.runOp(gs.getOrNew(req.Group), now, func(op *groupOp) {
@@ -55,13 +63,20 @@ func (gs *Groups) Join(now time.Time, to rsm.Ticket, c Client, req *kmsg.JoinGro
 		op.out.After = op.lastMembershipRecord
 		// A consumer group also accepts classic members, so the type of the group selects the
 		// handler.
-		op.classicProtocol().join(op, to, c, req, idSuffix)
+		op.classicProtocol().join(op, to, c, req, n)
 	})
 }
 
-func (c *classicGroup) join(op *groupOp, to rsm.Ticket, client Client, req *kmsg.JoinGroupRequest, idSuffix string) {
-	j := joinOp{classicOp: op.classicOp(), to: to, client: client, req: req, protocols: protocolsOf(req)}
-	if code := j.run(idSuffix); code != errcode.None {
+func (c *classicGroup) join(op *groupOp, to rsm.Ticket, client Client, req *kmsg.JoinGroupRequest, n NewMember) {
+	j := joinOp{
+		classicOp: op.classicOp(),
+		to:        to,
+		client:    client,
+		req:       req,
+		protocols: protocolsOf(req),
+		startedMs: op.now.Add(-n.Waited).UnixMilli(),
+	}
+	if code := j.run(n.IDSuffix); code != errcode.None {
 		op.out.Records = nil // a rejected request writes nothing
 		op.reply(to, &kmsg.JoinGroupResponse{ErrorCode: int16(code), MemberID: req.MemberID, Generation: -1})
 	}
@@ -77,6 +92,7 @@ type joinOp struct {
 	client    Client
 	req       *kmsg.JoinGroupRequest
 	protocols []protocol
+	startedMs int64 // of the client, in Unix milliseconds
 }
 
 func (j *joinOp) run(idSuffix string) errcode.Code {
@@ -181,7 +197,7 @@ func (j *joinOp) joinWithMemberID() errcode.Code {
 
 // addMember adds the sender as a new member and starts or continues a rebalance.
 func (j *joinOp) addMember(id string) {
-	m := &member{id: id, instance: j.req.InstanceID, isNew: true, joinedMs: j.evicted.joinTime(j.now)}
+	m := &member{id: id, instance: j.req.InstanceID, isNew: true, joinedMs: min(j.startedMs, j.evicted.joinTime(j.now))}
 	m.updateFromJoin(j.client, j.req)
 	m.expires = j.now.Add(newMemberJoinTimeout)
 	if len(j.members) == 0 {
@@ -223,7 +239,7 @@ func (j *joinOp) replaceStaticMember(m *member, id string) {
 	})
 	j.failSync(m, errcode.FencedInstanceID)
 	m.id = id
-	m.joinedMs = j.now.UnixMilli()
+	m.joinedMs = j.startedMs
 	m.topics = nil // the new process has no positions
 	if wasLeader {
 		j.leader = id

@@ -23,8 +23,9 @@ type member struct {
 	sessionTimeout, rebalanceTimeout time.Duration
 	protocols                        []protocol // in order of preference
 	assignment                       []byte
-	// joinedMs is when the client joined, in Unix milliseconds. topics has the ID that each topic of
-	// the assignment had when the member got it, or zero if the coordinator did not know the topic yet.
+	// joinedMs is when the client joined or began to wait for that, in Unix milliseconds. topics has the ID
+	// that each topic of the assignment had when the member got it, or zero if the coordinator did not
+	// know the topic yet.
 	joinedMs int64
 	topics   map[string]ident.TopicID
 

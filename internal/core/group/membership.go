@@ -52,8 +52,7 @@ type membership interface {
 // a consumer group implements it, for the members that have not migrated yet. So does a streams
 // group, which a JoinGroup turns into a classic group if it is empty.
 type classicProtocol interface {
-	// idSuffix makes the ID of a new member unique.
-	join(op *groupOp, to rsm.Ticket, c Client, req *kmsg.JoinGroupRequest, idSuffix string)
+	join(op *groupOp, to rsm.Ticket, c Client, req *kmsg.JoinGroupRequest, n NewMember)
 	sync(op *groupOp, to rsm.Ticket, req *kmsg.SyncGroupRequest)
 	heartbeat(op *groupOp, req *kmsg.HeartbeatRequest) errcode.Code
 	leave(op *groupOp, req *kmsg.LeaveGroupRequest) *kmsg.LeaveGroupResponse

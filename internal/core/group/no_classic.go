@@ -11,7 +11,7 @@ import (
 // (G-12).
 type noClassicProtocol struct{}
 
-func (noClassicProtocol) join(op *groupOp, to rsm.Ticket, _ Client, req *kmsg.JoinGroupRequest, _ string) {
+func (noClassicProtocol) join(op *groupOp, to rsm.Ticket, _ Client, req *kmsg.JoinGroupRequest, _ NewMember) {
 	op.reply(to, &kmsg.JoinGroupResponse{
 		ErrorCode:  int16(errcode.InconsistentGroupProtocol),
 		MemberID:   req.MemberID,

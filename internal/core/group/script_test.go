@@ -218,7 +218,7 @@ func (ca commandArgs) partition(text string) moldau.TopicPartition {
 func (h *harness) run(command string) string {
 	w := h.parse(command, "keep-overdue", "limit",
 		"topics", "regex", "owned", "assignor", "assignment-interval", "policy", "instance", "client",
-		"v", "session", "rebalance", "type", "delay", "max-size", "retention", "retention-check",
+		"v", "session", "rebalance", "waited", "type", "delay", "max-size", "retention", "retention-check",
 		"producer", "stable", "member", "epoch", "ago", "slow", "as-of", "watch")
 	name := w.positional[0]
 	switch name {
@@ -384,7 +384,8 @@ func (h *harness) join(w commandArgs, to rsm.Ticket) Output {
 		client = c
 	}
 	h.ids++
-	return h.m.Join(h.now, to, Client{client, "/host"}, req, strconv.Itoa(h.ids))
+	n := NewMember{IDSuffix: strconv.Itoa(h.ids), Waited: time.Duration(w.millis("waited", 0)) * time.Millisecond}
+	return h.m.Join(h.now, to, Client{client, "/host"}, req, n)
 }
 
 func (h *harness) commit(w commandArgs, to rsm.Ticket) Output {

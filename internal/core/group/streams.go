@@ -110,13 +110,13 @@ func (s *streamsGroup) expiresWhenUnused() bool { return true }
 func (s *streamsGroup) writeTombstones(op *groupOp) { op.streamsOp().deleteGroup() }
 
 // join makes an empty streams group a classic one, which keeps the offsets (G-89).
-func (s *streamsGroup) join(op *groupOp, to rsm.Ticket, c Client, req *kmsg.JoinGroupRequest, idSuffix string) {
+func (s *streamsGroup) join(op *groupOp, to rsm.Ticket, c Client, req *kmsg.JoinGroupRequest, n NewMember) {
 	if len(s.members) > 0 {
-		s.noClassicProtocol.join(op, to, c, req, idSuffix)
+		s.noClassicProtocol.join(op, to, c, req, n)
 		return
 	}
 	s.writeTombstones(op)
-	op.classicGroup.join(op, to, c, req, idSuffix)
+	op.classicGroup.join(op, to, c, req, n)
 }
 
 func (s *streamsGroup) sessionTimeout(op *groupOp, _ string) time.Duration {

@@ -240,7 +240,7 @@ func TestStreamsGroupTakesOverClassicOffsets(t *testing.T) {
 	join.ProtocolType = consumerProtocolType
 	join.SessionTimeoutMillis = 10_000
 	join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "stream"}}
-	w.applyOutput(w.m.Join(w.now, 1, Client{}, join, "id"))
+	w.applyOutput(w.m.Join(w.now, 1, Client{}, join, NewMember{IDSuffix: "id"}))
 	if after := w.m.byID["g"].offsets.byPartition; w.group() != nil || len(after) != 1 || !maps.Equal(before, after) {
 		t.Errorf("the offsets were %v and are %v; the group is %s", before, after, formatStreamsGroup(w.group()))
 	}

@@ -30,7 +30,10 @@ func joinGroup(h *Handlers, c *server.Call, req *kmsg.JoinGroupRequest) server.P
 		req.Protocols[i].Metadata = bytes.Clone(req.Protocols[i].Metadata) // the group outlives the request frame
 	}
 	client := clientOf(c)
-	memberIDSuffix := h.NewUUID().String()
+	newMember := group.NewMember{IDSuffix: h.NewUUID().String()}
+	if !c.UnusedSince.IsZero() {
+		newMember.Waited = c.Arrived.Sub(c.UnusedSince)
+	}
 	reject := func(code errcode.Code) *kmsg.JoinGroupResponse {
 		resp := &kmsg.JoinGroupResponse{ErrorCode: int16(code), Generation: -1}
 		if code != errcode.GroupAuthorizationFailed {
@@ -40,7 +43,7 @@ func joinGroup(h *Handlers, c *server.Call, req *kmsg.JoinGroupRequest) server.P
 	}
 	return handleGroupRequest(h, c, req.Group, coordinator.Writes, reject,
 		func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
-			return g.Join(now, ticket, client, req, memberIDSuffix)
+			return g.Join(now, ticket, client, req, newMember)
 		})
 }
 

@@ -49,6 +49,9 @@ type Peer struct {
 	Software, SoftwareVersion string
 	// Node is the identity of the other node on an internal connection, and nil for a client.
 	Node *wire.Identity
+	// UnusedSince is when the connection was opened, as long as it has carried only the requests that
+	// precede the membership in a group. It is zero afterwards.
+	UnusedSince time.Time
 	// ProduceState and FetchState belong to those handlers, which keep them between requests.
 	ProduceState, FetchState any
 	// FetchedUnderQuota belongs to the Fetch handler, which sets it once it has applied a quota to the
@@ -77,6 +80,15 @@ type Peer struct {
 	OriginalTopics map[string]ident.TopicID
 
 	awaitsLogin bool // the listener requires a login, and the client has not completed its first
+}
+
+// precedesMembership reports whether a consumer can send key to its coordinator before it is a member.
+func precedesMembership(key wire.Key) bool {
+	switch key {
+	case wire.ApiVersions, wire.Metadata, wire.FindCoordinator, wire.JoinGroup:
+		return true
+	}
+	return isLoginRequest(key)
 }
 
 // Internal reports whether the caller is another node.

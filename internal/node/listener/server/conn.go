@@ -100,7 +100,8 @@ func newConn(s *Server, nc net.Conn, l Listener, ip string) *conn {
 		c.session = l.NewSession()
 	}
 	c.call.Peer, c.call.conn = &c.peer, c
-	c.usedAt.Store(s.opt.Env.Clock.Now().UnixNano())
+	c.peer.UnusedSince = s.opt.Env.Clock.Now()
+	c.usedAt.Store(c.peer.UnusedSince.UnixNano())
 	c.loggingIn.Store(l.TLS != nil || c.session != nil)
 	if sc, ok := nc.(syscall.Conn); ok && l.TLS == nil {
 		c.raw, _ = sc.SyscallConn() // without it responses take the portable path
@@ -269,6 +270,9 @@ func (c *conn) handle(f *requestFrame) error {
 		if head.Key != wire.Hello { // other nodes begin with Hello
 			c.setSocketBuffers()
 		}
+	}
+	if !precedesMembership(head.Key) {
+		c.peer.UnusedSince = time.Time{}
 	}
 	call := &c.call
 	call.Key = head.Key
