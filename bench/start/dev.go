@@ -17,10 +17,7 @@ import (
 // group has read a record from a new topic.
 func measureDev(ctx context.Context, o *options, dir string, metrics *subject.Metrics) error {
 	fmt.Fprintln(os.Stderr, "starting moldau dev")
-	binaries := []string{o.Moldau}
-	if o.baseline != "" {
-		binaries = append(binaries, o.baseline)
-	}
+	binaries := o.binaries()
 	times := make([][]float64, len(binaries))
 	for range o.Reps {
 		for i, binary := range binaries {

@@ -33,6 +33,7 @@ Examples:
   go run ./bench start
   go run ./bench start -quick
   go run ./bench start -partitions 10 -gib 5 -records 1 -idle 1
+  go run ./bench start -baseline old/moldau -reps 9 -partitions 1 -gib 0.01 -idle 1
 `
 
 type options struct {
@@ -54,7 +55,7 @@ func Run(args []string, stdout, stderr io.Writer) int {
 	// 63 records are the most that fit into a batch of 64 KiB.
 	o.IntVar(&o.records, "records", 63, "1 KiB records per batch; smaller batches give recovery more headers to read")
 	o.IntVar(&o.idle, "idle", 100_000, "partitions without records")
-	o.StringVar(&o.baseline, "baseline", "", "path of another Moldau binary, with whose dev command to compare")
+	o.StringVar(&o.baseline, "baseline", "", "path of another Moldau binary, to compare idle memory and the dev command")
 	const constraints = "-partitions, -gib, -records and -idle must be positive"
 	code, ok := o.ParseArgs(args, stdout, stderr, constraints, func() bool {
 		return o.partitions >= 1 && o.gib > 0 && o.idle >= 1 && o.records >= 1
@@ -101,30 +102,47 @@ func measure(ctx context.Context, o *options) (*subject.Metrics, error) {
 	return metrics, nil
 }
 
-// measureEmptyStart measures startup time and idle memory on empty directories.
+// measureEmptyStart measures startup time and idle memory on empty directories, in turns with the baseline.
 func measureEmptyStart(_ context.Context, o *options, dir string, metrics *subject.Metrics) error {
 	fmt.Fprintln(os.Stderr, "starting on empty directories")
-	var opened, idle, idleAnonymous []float64
-	for i := range o.Reps {
-		b, err := subject.StartMoldau(o.Moldau, filepath.Join(dir, "empty-"+strconv.Itoa(i)))
-		if err != nil {
-			return err
+	var opened, resident, anonymous [2][]float64 // of this build, and of the baseline
+	for rep := range o.Reps {
+		for i, binary := range o.binaries() {
+			b, err := subject.StartMoldau(binary, filepath.Join(dir, fmt.Sprintf("empty-%d-%d", rep, i)))
+			if err != nil {
+				return err
+			}
+			time.Sleep(200 * time.Millisecond) // let the broker become idle
+			residentBytes, err := b.Memory()
+			anonymousBytes, anonymousErr := b.AnonymousMemory()
+			b.Kill()
+			if err := errors.Join(err, anonymousErr); err != nil {
+				return err
+			}
+			opened[i] = append(opened[i], ms(b.Opened)) // from the start until the port accepted connections
+			resident[i] = append(resident[i], mib(residentBytes))
+			anonymous[i] = append(anonymous[i], mib(anonymousBytes))
 		}
-		time.Sleep(200 * time.Millisecond) // let the broker become idle
-		memory, err := b.Memory()
-		anonymous, anonymousErr := b.AnonymousMemory()
-		b.Kill()
-		if err := errors.Join(err, anonymousErr); err != nil {
-			return err
-		}
-		opened = append(opened, ms(b.Opened)) // from the start until the port accepted connections
-		idle = append(idle, mib(memory))
-		idleAnonymous = append(idleAnonymous, mib(anonymous))
 	}
-	metrics.AtMost(100, "start to open port, empty directory", subject.Median(opened), "ms")
-	metrics.Add("idle memory, resident", subject.Median(idle), "MiB")
-	metrics.AtMost(20, "idle memory, anonymous part", subject.Median(idleAnonymous), "MiB")
+	metrics.AtMost(100, "start to open port, empty directory", subject.Median(opened[0]), "ms")
+	metrics.Add("idle memory, resident", subject.Median(resident[0]), "MiB")
+	metrics.AtMost(20, "idle memory, anonymous part", subject.Median(anonymous[0]), "MiB")
+	if o.baseline != "" {
+		metrics.Add("idle memory, resident, baseline", subject.Median(resident[1]), "MiB")
+		metrics.Add("idle memory, anonymous part, baseline", subject.Median(anonymous[1]), "MiB")
+		// The other part is the program's file. It differs by several MiB between two copies of one program.
+		growth := subject.Median(anonymous[0]) - subject.Median(anonymous[1])
+		metrics.AtMost(2, "idle memory, anonymous part, growth", growth, "MiB")
+	}
 	return nil
+}
+
+// binaries returns this build, and the baseline if there is one.
+func (o *options) binaries() []string {
+	if o.baseline == "" {
+		return []string{o.Moldau}
+	}
+	return []string{o.Moldau, o.baseline}
 }
 
 func ms(d time.Duration) float64 { return d.Seconds() * 1e3 }
