@@ -98,12 +98,11 @@ Serializers look for the schemas of a topic in the subjects TOPIC-key and TOPIC-
 			if err != nil {
 				return err
 			}
-			existing, _ := cl.Find(ctx, args[0], s) // only for the remark
-			v, err := cl.Register(ctx, args[0], s, o.normalize)
+			v, isNew, err := cl.RegisterAndCompare(ctx, args[0], s, o.normalize)
 			if err != nil {
 				return err
 			}
-			if existing != nil {
+			if !isNew {
 				fmt.Fprintln(c.Stderr, "the subject already had this schema, so its latest version has not changed")
 			}
 			return c.Print(v, func(w io.Writer) {

@@ -175,9 +175,11 @@ func reportDeletions(
 	if deleted == nil {
 		return nil
 	}
-	listing, err := undelete.List(ctx, cl.Admin, deleted...)
-	if err != nil { // the caller may lack DESCRIBE on the cluster
-		listing = new(undelete.Listing)
+	listing := new(undelete.Listing)
+	if len(deleted) > 0 {
+		if found, err := undelete.List(ctx, cl.Admin, deleted...); err == nil { // it needs DESCRIBE on the cluster
+			listing = found
+		}
 	}
 	result := deleteResult{Deleted: deleted}
 	var lines []string

@@ -114,7 +114,7 @@ func (cl *Client) CopyACLs(ctx context.Context, acls []access.ACL) error {
 				PermissionType:      kmsg.ACLPermissionType(a.Permission),
 			})
 		}
-		resp, err := req.RequestWith(ctx, cl.Kafka)
+		resp, err := req.RequestWith(ctx, cl)
 		if err != nil {
 			return Translate(err)
 		}
@@ -143,7 +143,7 @@ func (cl *Client) DeleteACLs(ctx context.Context, acls []access.ACL) error {
 				PermissionType:      kmsg.ACLPermissionType(a.Permission),
 			})
 		}
-		resp, err := req.RequestWith(ctx, cl.Kafka)
+		resp, err := req.RequestWith(ctx, cl)
 		if err != nil {
 			return Translate(err)
 		}

@@ -93,19 +93,20 @@ func RetryFor(ctx context.Context, limit time.Duration, try func() error) error 
 	}
 }
 
-// FailoverTimeout limits the retries of one step. It outlasts the session of a failed broker.
-const FailoverTimeout = 30 * time.Second
-
-// RetryUnlessPermanent repeats try for up to FailoverTimeout, until it succeeds or a broker answers
-// with an error that is not retriable.
-func RetryUnlessPermanent(ctx context.Context, try func() error) error {
+// RetryUnlessPermanent repeats try until it succeeds, a broker answers with an error that is not retriable, or the
+// OperationTimeout has passed. Once the outcome of an attempt is unknown, a later one that gets no answer leaves it so.
+func (cl *Client) RetryUnlessPermanent(ctx context.Context, try func() error) error {
 	var last error
-	_ = RetryFor(ctx, FailoverTimeout, func() error { // its error is also in last
-		last = try()
-		if isPermanent(last) {
+	_ = RetryFor(ctx, cl.OperationTimeout(), func() error { // its error is also in last
+		err := try()
+		if err == nil || isPermanent(err) {
+			last = err
 			return nil
 		}
-		return last
+		if !errors.Is(last, ErrUnknownOutcome) {
+			last = err
+		}
+		return err
 	})
 	return last
 }

@@ -106,7 +106,7 @@ func (cl *Client) alterConfigs(
 		}
 		req.Resources = append(req.Resources, resource)
 	}
-	resp, err := req.RequestWith(ctx, cl.Kafka)
+	resp, err := req.RequestWith(ctx, cl)
 	if err != nil {
 		return TranslateFor(err, names[0])
 	}

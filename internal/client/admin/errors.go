@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -43,6 +44,14 @@ func TranslateError(err error, topic, message string) error {
 	var translated *Error
 	if errors.As(err, &translated) {
 		return err
+	}
+	if shards, ok := err.(*kadm.ShardErrors); ok { // its own text is about the client's inner workings
+		first := TranslateError(shards.Errs[0].Err, topic, message)
+		described := &Error{Message: first.Error(), Err: err}
+		if hinted, ok := errors.AsType[*Error](first); ok {
+			described.Hint = hinted.Hint
+		}
+		return described
 	}
 	// Two errors of the client are unexported, so they are recognized by their text.
 	if err.Error() == unknownBroker {

@@ -44,7 +44,7 @@ func (cl *Client) FetchBatches(
 	ctx context.Context, topic string, partition int32, at int64,
 ) (batches []record.Batch, err error) {
 	query := fetchQuery{topic: topic, partition: partition, offset: at, bytesMax: fetchBytesMax}
-	err = RetryUnlessPermanent(ctx, func() error {
+	err = cl.RetryUnlessPermanent(ctx, func() error {
 		rp, err := cl.fetchPartition(ctx, query)
 		if rp != nil {
 			_ = eachBatch(rp.RecordBatches, func(b record.Batch) error { // the last batch may be cut off

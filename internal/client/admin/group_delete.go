@@ -17,7 +17,9 @@ import (
 // deleted ones, sorted, and the joined errors of the others. The result is nil if the whole request has
 // failed.
 func (cl *Client) DeleteGroups(ctx context.Context, names []string) ([]string, error) {
-	responses, err := cl.Kadm.DeleteGroups(ctx, names...)
+	limited, cancel := cl.limitOperation(ctx)
+	defer cancel()
+	responses, err := cl.Kadm.DeleteGroups(limited, names...)
 	if err != nil && len(names) == 1 {
 		return nil, GroupError(names[0], err)
 	}
@@ -97,7 +99,9 @@ func (cl *Client) DeleteOffsets(ctx context.Context, group string, topics []stri
 			partitions.Add(topic, p)
 		}
 	}
-	responses, err := cl.Kadm.DeleteOffsets(ctx, group, partitions)
+	limited, cancel := cl.limitOperation(ctx)
+	defer cancel()
+	responses, err := cl.Kadm.DeleteOffsets(limited, group, partitions)
 	if err != nil {
 		return nil, errors.Join(append(errs, GroupError(group, err))...)
 	}

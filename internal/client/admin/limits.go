@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
@@ -36,6 +38,28 @@ const defaultRequestTimeout = 15 * time.Second
 // RequestTimeout returns how long a broker may wait for the controller.
 func (cl *Client) RequestTimeout() time.Duration {
 	return time.Duration(cl.timeoutMillis) * time.Millisecond
+}
+
+// OperationTimeout returns the limit of one operation, including its retries. The default outlasts the session of a
+// failed broker.
+func (cl *Client) OperationTimeout() time.Duration {
+	return max(cl.RequestTimeout(), operationTimeoutMin)
+}
+
+// operationTimeoutMin gives a healthy broker the time to respond, however short the request timeout is.
+const operationTimeoutMin = 3 * time.Second
+
+// limitOperation returns the context for a change whose request cannot tell the broker how long it may wait. Without
+// it, a retry that begins just before the timeout would get all its time.
+func (cl *Client) limitOperation(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(ctx, cl.OperationTimeout())
+}
+
+// Request implements kmsg.Requestor for such a change, and ends after the OperationTimeout.
+func (cl *Client) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	ctx, cancel := cl.limitOperation(ctx)
+	defer cancel()
+	return cl.Kafka.Request(ctx, req)
 }
 
 // ProbeTimeout returns how long a broker may take to respond before it counts as unreachable.

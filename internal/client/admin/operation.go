@@ -46,14 +46,14 @@ func CallBroker[Q, R any](ctx context.Context, cl *Client, id int32, op adminop.
 func CallController[Q, R any](
 	ctx context.Context, cl *Client, op adminop.Op[Q, R], request Q, topic string,
 ) (R, error) {
-	return Call(ctx, viaController{cl.Kafka}, op, request, topic)
+	return Call(ctx, viaController{cl}, op, request, topic)
 }
 
 // viaController is a Requestor for the operations that the active controller runs.
-type viaController struct{ kmsg.Requestor }
+type viaController struct{ client *Client }
 
 func (v viaController) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
-	return v.Requestor.Request(ctx, forwardedRequest{req})
+	return v.client.Request(ctx, forwardedRequest{req})
 }
 
 // forwardedRequest makes franz-go wait as long as a broker waits for the controller by default.

@@ -72,6 +72,11 @@ func DoubtIfUnanswered(err error) error {
 	if err == nil || errors.Is(err, ErrUnknownOutcome) || !isUnanswered(err) {
 		return err
 	}
+	return Doubt(err)
+}
+
+// Doubt returns an error which says that the change that has failed with err may still take effect.
+func Doubt(err error) error {
 	return &Error{
 		Message: fmt.Sprintf("%v, so %v", Translate(err), ErrUnknownOutcome),
 		Hint:    "it may still take effect; check that before you try again",
@@ -80,10 +85,8 @@ func DoubtIfUnanswered(err error) error {
 }
 
 func isUnanswered(err error) bool {
-	for cause := err; cause != nil; cause = errors.Unwrap(cause) {
-		if strings.HasPrefix(cause.Error(), connectionDied) {
-			return true
-		}
+	if hasLostConnection(err) {
+		return true
 	}
 	causes := []error{
 		io.EOF, io.ErrUnexpectedEOF, context.Canceled, kgo.ErrRecordTimeout,
@@ -92,4 +95,16 @@ func isUnanswered(err error) bool {
 	}
 	_, isNetwork := errors.AsType[*net.OpError](err)
 	return isNetwork || IsTimeout(err) || slices.ContainsFunc(causes, func(c error) bool { return errors.Is(err, c) })
+}
+
+// hasLostConnection searches all causes of err, such as those of a request that was split among brokers.
+func hasLostConnection(err error) bool {
+	switch wrapper := err.(type) {
+	case nil:
+		return false
+	case interface{ Unwrap() []error }:
+		return slices.ContainsFunc(wrapper.Unwrap(), hasLostConnection)
+	default:
+		return strings.HasPrefix(err.Error(), connectionDied) || hasLostConnection(errors.Unwrap(err))
+	}
 }

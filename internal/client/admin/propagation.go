@@ -2,9 +2,11 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -37,4 +39,14 @@ func (cl *Client) AwaitPropagation(ctx context.Context) {
 		})
 	}
 	wg.Wait()
+}
+
+// allTimedOut reports whether a broker has waited in vain for the controller, as AwaitPropagation then would.
+func allTimedOut[R any](responses map[string]R, errOf func(R) error) bool {
+	for _, r := range responses {
+		if !errors.Is(errOf(r), kerr.RequestTimedOut) {
+			return false
+		}
+	}
+	return true
 }

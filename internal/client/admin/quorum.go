@@ -213,7 +213,7 @@ func (cl *Client) RemoveVoter(ctx context.Context, node int32) error {
 	}
 	req := kmsg.NewPtrRemoveRaftVoterRequest()
 	req.VoterID, req.VoterDirectoryID = node, m.Directory
-	resp, err := req.RequestWith(ctx, cl.Kafka)
+	resp, err := req.RequestWith(ctx, cl)
 	if err != nil {
 		return Translate(err)
 	}
@@ -248,7 +248,7 @@ func (cl *Client) UnregisterBroker(ctx context.Context, broker int32, force bool
 	}
 	req := kmsg.NewPtrUnregisterBrokerRequest()
 	req.BrokerID = broker
-	resp, err := req.RequestWith(ctx, cl.Kafka)
+	resp, err := req.RequestWith(ctx, cl)
 	if err != nil {
 		return Translate(err)
 	}

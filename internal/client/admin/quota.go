@@ -144,7 +144,7 @@ func (cl *Client) DeleteQuotas(ctx context.Context, entity QuotaEntity, keys []s
 func (cl *Client) alterQuotasUnchecked(
 	ctx context.Context, entity QuotaEntity, set map[string]float64, remove []string,
 ) error {
-	if err := sendQuotaChange(ctx, cl.Kadm.AlterClientQuotas, entity, set, remove); err != nil {
+	if err := cl.sendQuotaChange(ctx, cl.Kadm.AlterClientQuotas, entity, set, remove); err != nil {
 		return err
 	}
 	cl.AwaitPropagation(ctx) // until every live broker has applied the change
@@ -153,13 +153,13 @@ func (cl *Client) alterQuotasUnchecked(
 
 // CheckQuotas returns the error that the brokers would give AlterQuotas, and changes nothing.
 func (cl *Client) CheckQuotas(ctx context.Context, entity QuotaEntity, set map[string]float64, remove []string) error {
-	return sendQuotaChange(ctx, cl.Kadm.ValidateAlterClientQuotas, entity, set, remove)
+	return cl.sendQuotaChange(ctx, cl.Kadm.ValidateAlterClientQuotas, entity, set, remove)
 }
 
 // quotaSender is kadm's AlterClientQuotas or ValidateAlterClientQuotas.
 type quotaSender func(context.Context, []kadm.AlterClientQuotaEntry) (kadm.AlteredClientQuotas, error)
 
-func sendQuotaChange(
+func (cl *Client) sendQuotaChange(
 	ctx context.Context, send quotaSender, entity QuotaEntity, set map[string]float64, remove []string,
 ) error {
 	var entry kadm.AlterClientQuotaEntry
@@ -172,7 +172,9 @@ func sendQuotaChange(
 	for _, key := range remove {
 		entry.Ops = append(entry.Ops, kadm.AlterClientQuotaOp{Key: key, Remove: true})
 	}
-	altered, err := send(ctx, []kadm.AlterClientQuotaEntry{entry})
+	limited, cancel := cl.limitOperation(ctx)
+	defer cancel()
+	altered, err := send(limited, []kadm.AlterClientQuotaEntry{entry})
 	if err != nil {
 		return Translate(err)
 	}

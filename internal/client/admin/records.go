@@ -264,7 +264,7 @@ func (cl *Client) readRange(
 		return err
 	}
 	for r.Start < r.End && !isStopped {
-		if err := RetryUnlessPermanent(ctx, fetch); err != nil {
+		if err := cl.RetryUnlessPermanent(ctx, fetch); err != nil {
 			return err
 		}
 		q.bytesMax = min(2*q.bytesMax, fetchBytesMax)

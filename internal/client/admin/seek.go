@@ -163,7 +163,9 @@ type OffsetChange struct {
 
 // CommitOffsets commits offsets for a group that has no active members.
 func (cl *Client) CommitOffsets(ctx context.Context, group string, offsets kadm.Offsets) error {
-	responses, err := cl.Kadm.CommitOffsets(ctx, group, offsets)
+	limited, cancel := cl.limitOperation(ctx)
+	defer cancel()
+	responses, err := cl.Kadm.CommitOffsets(limited, group, offsets)
 	if err == nil {
 		err = responses.Error()
 	}

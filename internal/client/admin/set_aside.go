@@ -94,11 +94,16 @@ func (cl *Client) RestoreTopic(ctx context.Context, req wire.RestoreTopicRequest
 	if req.DryRun {
 		op = adminop.CheckRestoreTopic
 	}
-	defer cl.AwaitPropagation(ctx)
-	return RetryUnlessPermanent(ctx, func() error {
-		_, err := CallController(ctx, cl, op, req, req.Topic)
+	limited, cancel := cl.limitOperation(ctx)
+	defer cancel()
+	err := cl.RetryUnlessPermanent(limited, func() error {
+		_, err := CallController(limited, cl, op, req, req.Topic)
 		return err
 	})
+	if !errors.Is(err, ErrUnknownOutcome) {
+		cl.AwaitPropagation(ctx)
+	}
+	return err
 }
 
 // PurgeDeleted makes the deletions of the topics with a name final, and those of the existing topic's

@@ -84,9 +84,6 @@ func (cl *Client) LacksRequest(ctx context.Context, key kmsg.Key) bool {
 
 func (cl *Client) fetchShareProgress(ctx context.Context, name string) (Progress, error) {
 	groups, err := cl.Kadm.DescribeShareGroupOffsets(ctx, name)
-	if shards, ok := errors.AsType[*kadm.ShardErrors](err); ok {
-		err = shards.Errs[0].Err // only the coordinator was asked
-	}
 	if err := cmp.Or(err, groups[name].Err); err != nil {
 		return Progress{}, GroupError(name, err)
 	}
@@ -111,7 +108,9 @@ func newShareProgress(name string, offsets kadm.ShareOffsets) (Progress, error) 
 
 // alterShareOffsets sets the start offsets of a share group that has no members.
 func (cl *Client) alterShareOffsets(ctx context.Context, name string, starts Offsets) error {
-	results, err := cl.Kadm.AlterShareGroupOffsets(ctx, name, starts.ToCommitOffsets())
+	limited, cancel := cl.limitOperation(ctx)
+	defer cancel()
+	results, err := cl.Kadm.AlterShareGroupOffsets(limited, name, starts.ToCommitOffsets())
 	if err != nil {
 		return GroupError(name, err)
 	}
@@ -133,7 +132,9 @@ func (cl *Client) deleteShareOffsets(ctx context.Context, name string, topics []
 	if err != nil {
 		return nil, err
 	}
-	results, err := cl.Kadm.DeleteShareGroupOffsets(ctx, name, topics...)
+	limited, cancel := cl.limitOperation(ctx)
+	defer cancel()
+	results, err := cl.Kadm.DeleteShareGroupOffsets(limited, name, topics...)
 	if err != nil {
 		return nil, GroupError(name, err)
 	}

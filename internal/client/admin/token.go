@@ -44,7 +44,9 @@ func (cl *Client) CreateToken(ctx context.Context, spec TokenSpec) (Token, error
 	if spec.Owner != "" {
 		req.Owner = &kadm.Principal{Name: spec.Owner}
 	}
-	created, err := cl.Kadm.CreateDelegationToken(ctx, req)
+	limited, cancel := cl.limitOperation(ctx)
+	defer cancel()
+	created, err := cl.Kadm.CreateDelegationToken(limited, req)
 	if err != nil {
 		return Token{}, tokenError(err)
 	}
@@ -163,7 +165,9 @@ func (cl *Client) RenewToken(ctx context.Context, t Token, period time.Duration)
 	if err != nil {
 		return time.Time{}, err
 	}
-	expiry, err := cl.Kadm.RenewDelegationToken(ctx, mac, tokenPeriod(period))
+	limited, cancel := cl.limitOperation(ctx)
+	defer cancel()
+	expiry, err := cl.Kadm.RenewDelegationToken(limited, mac, tokenPeriod(period))
 	if err != nil {
 		return time.Time{}, tokenError(err)
 	}
@@ -182,7 +186,9 @@ func (cl *Client) RevokeToken(ctx context.Context, t Token) error {
 	if len(mac) == 0 {
 		mac = []byte(t.ID)
 	}
-	if _, err := cl.Kadm.ExpireDelegationToken(ctx, mac, -time.Millisecond); err != nil { // a negative period deletes
+	limited, cancel := cl.limitOperation(ctx)
+	defer cancel()
+	if _, err := cl.Kadm.ExpireDelegationToken(limited, mac, -time.Millisecond); err != nil { // a negative period deletes
 		return tokenError(err)
 	}
 	cl.AwaitPropagation(ctx)

@@ -60,7 +60,7 @@ func (cl *Client) CreateTopics(ctx context.Context, names []string, o CreateTopi
 	if err != nil {
 		return nil, TranslateFor(err, names[0])
 	}
-	if !o.DryRun {
+	if !o.DryRun && !allTimedOut(responses, func(r kadm.CreateTopicResponse) error { return r.Err }) {
 		cl.AwaitPropagation(ctx)
 	}
 	created := []CreatedTopic{}

@@ -79,7 +79,9 @@ func (cl *Client) deleteTopics(
 	if err != nil {
 		return nil, TranslateFor(err, names[0])
 	}
-	cl.AwaitPropagation(ctx)
+	if !allTimedOut(responses, func(r kadm.DeleteTopicResponse) error { return r.Err }) {
+		cl.AwaitPropagation(ctx)
+	}
 	deleted := []string{}
 	var errs []error
 	for _, r := range inRequestOrder(responses, names) {

@@ -240,7 +240,7 @@ func (cl *Client) alterUserInSteps(ctx context.Context, steps []kmsg.AlterUserSC
 }
 
 func (cl *Client) alterUser(ctx context.Context, req *kmsg.AlterUserSCRAMCredentialsRequest) error {
-	resp, err := req.RequestWith(ctx, cl.Kafka)
+	resp, err := req.RequestWith(ctx, cl)
 	if err != nil {
 		return Translate(err)
 	}

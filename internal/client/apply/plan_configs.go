@@ -192,7 +192,7 @@ func (c Cluster) updateConfigs(ctx context.Context, updates []configUpdate, vali
 		req.Resources = append(req.Resources, r)
 		resources = append(resources, u.resource)
 	}
-	resp, err := req.RequestWith(ctx, c.Admin.Kafka)
+	resp, err := req.RequestWith(ctx, c.Admin)
 	results := map[resource]error{}
 	for _, r := range orZero(resp).Resources {
 		result := admin.TranslateConfigError(r.ErrorCode, r.ErrorMessage, r.ResourceType, r.ResourceName)

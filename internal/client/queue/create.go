@@ -393,7 +393,7 @@ func startAtEarliest(ctx context.Context, cl *admin.Client, group string, topic 
 	if err != nil {
 		return err
 	}
-	err = admin.RetryUnlessPermanent(ctx, func() error {
+	err = cl.RetryUnlessPermanent(ctx, func() error {
 		responses, err := cl.Kadm.AlterShareGroupOffsets(ctx, group, starts.ToCommitOffsets())
 		return cmp.Or(err, responses.Error())
 	})

@@ -109,7 +109,7 @@ func (r *redrive) checkOtherID(ctx context.Context, from source) (string, error)
 		Partitions: []wire.QueuePartition{{TopicID: from.topicID, Partition: from.sourcePartition}},
 	}
 	var states []wire.QueuePartitionState
-	err := admin.RetryUnlessPermanent(ctx, func() error {
+	err := r.client.RetryUnlessPermanent(ctx, func() error {
 		ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 		defer cancel()
 		details, err := r.client.TopicDetails(ctx, from.sourceTopic)
@@ -254,7 +254,7 @@ func (r *redrive) openProducer(codec record.Codec) (*kgo.Client, error) {
 	producer, err := kgo.NewClient(append(slices.Clip(r.client.Kafka.Opts()),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.ProducerLinger(0),
-		kgo.RecordDeliveryTimeout(admin.FailoverTimeout),
+		kgo.RecordDeliveryTimeout(r.client.OperationTimeout()),
 		kgo.ProducerBatchCompression(compressionOf(codec)),
 		kgo.ProducerBatchMaxBytes(republishBytesMax),
 		kgo.BrokerMaxWriteBytes(republishBytesMax))...)

@@ -335,7 +335,7 @@ func (r *redrive) makeDeliverable(ctx context.Context, letters []deadLetter) (in
 		req.Offsets = append(req.Offsets, l.sourceOffset)
 	}
 	var resp wire.RedriveResponse
-	err := admin.RetryUnlessPermanent(ctx, func() error {
+	err := r.client.RetryUnlessPermanent(ctx, func() error {
 		ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 		defer cancel()
 		details, err := r.client.TopicDetails(ctx, from.sourceTopic)

@@ -69,7 +69,7 @@ func redrivePositions(ctx context.Context, cl *admin.Client, d DeadLetterRanges)
 		stored[partition] = position
 	}
 	var positions map[int32]int64
-	err = admin.RetryUnlessPermanent(ctx, func() (err error) {
+	err = cl.RetryUnlessPermanent(ctx, func() (err error) {
 		positions, err = survivingOffsets(ctx, cl, d.Topic.Topic, stored)
 		return err
 	})
@@ -135,7 +135,7 @@ func commitRedrivePosition(
 	req.Group = RedriveGroup(d.Queue)
 	req.RetentionTimeMillis = positionRetention.Milliseconds()
 	req.Topics = append(req.Topics, topic)
-	err := admin.RetryUnlessPermanent(ctx, func() error {
+	err := cl.RetryUnlessPermanent(ctx, func() error {
 		coordinator := cl.Kadm.FindGroupCoordinators(ctx, req.Group)[req.Group]
 		if coordinator.Err != nil {
 			return coordinator.Err

@@ -9,9 +9,11 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/http/httptrace"
 	"net/url"
 	"strconv"
 	"strings"
+	"sync/atomic"
 
 	"github.com/twmb/franz-go/pkg/sr"
 
@@ -58,6 +60,19 @@ func (c *Client) do(ctx context.Context, method, path string, body, into any) er
 		return err
 	}
 	return c.api.Do(sr.WithParams(ctx, sr.RawParams(params)), method, path, body, into)
+}
+
+// change is do for a request that changes the registry. Its error wraps admin.ErrUnknownOutcome unless the registry
+// has refused the request, or was not reached. A registry that cannot commit a change in time responds with 5xx.
+func (c *Client) change(ctx context.Context, method, path string, body, into any) error {
+	var hasConnected atomic.Bool // to one of the URLs, which are tried in turn
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { hasConnected.Store(true) }}
+	err := c.do(httptrace.WithClientTrace(ctx, trace), method, path, body, into)
+	isUnanswered := err != nil && statusOf(err) == 0 && hasConnected.Load()
+	if isUnanswered || IsUnavailable(err) {
+		return admin.Doubt(&admin.Error{Message: err.Error(), Err: err})
+	}
+	return err
 }
 
 func (c *Client) get(ctx context.Context, path string, into any) error {
@@ -229,11 +244,24 @@ func (c *Client) Check(ctx context.Context, subject string, s Schema, normalize 
 func (c *Client) Register(ctx context.Context, subject string, s Schema, normalize bool) (Version, error) {
 	v := Version{Subject: subject}
 	query := fmt.Sprintf("?normalize=%t", normalize)
-	err := c.do(ctx, http.MethodPost, versionsPath(subject)+query, s, &v)
+	err := c.change(ctx, http.MethodPost, versionsPath(subject)+query, s, &v)
 	if err == nil && v.Number == 0 { // older registries return only the ID
 		err = c.do(ctx, http.MethodPost, "/subjects"+pathSegment(subject)+query, s, &v)
 	}
 	return v, err
+}
+
+// RegisterAndCompare is Register that also reports whether the schema is new to the subject. It is taken for new if
+// the user may not read the subject.
+func (c *Client) RegisterAndCompare(
+	ctx context.Context, subject string, s Schema, normalize bool,
+) (v Version, isNew bool, err error) {
+	existing, err := c.Find(ctx, subject, s)
+	if status := statusOf(err); err != nil && (status == 0 || status == http.StatusServiceUnavailable) {
+		return v, false, err // Register would wait as long again, and leave the outcome unknown
+	}
+	v, err = c.Register(ctx, subject, s, normalize)
+	return v, existing == nil, err
 }
 
 // Find returns the version of a subject that has a schema, or nil. The registry decides what is equal.
@@ -260,7 +288,7 @@ func (c *Client) Delete(ctx context.Context, subject string, number int32, perma
 		path = versionPath(subject, number)
 		into = &numbers[0]
 	}
-	err := c.do(ctx, http.MethodDelete, path, nil, into)
+	err := c.change(ctx, http.MethodDelete, path, nil, into)
 	wasDeleted := hasCode(err, codeSubjectSoftDeleted) || hasCode(err, codeVersionSoftDeleted)
 	if wasDeleted && !permanent {
 		return nil, &admin.Error{
@@ -275,7 +303,7 @@ func (c *Client) Delete(ctx context.Context, subject string, number int32, perma
 	if number == Latest {
 		path = versionPath(subject, numbers[0]) // "latest" now means another version
 	}
-	err = c.do(ctx, http.MethodDelete, path+"?permanent=true", nil, into)
+	err = c.change(ctx, http.MethodDelete, path+"?permanent=true", nil, into)
 	return numbers, err
 }
 

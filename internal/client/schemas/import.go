@@ -186,7 +186,7 @@ func (im *importer) write(ctx context.Context, method, path string, body any) er
 	if im.opt.DryRun {
 		return nil
 	}
-	return im.client.do(ctx, method, path, body, new(json.RawMessage))
+	return im.client.change(ctx, method, path, body, new(json.RawMessage))
 }
 
 func (im *importer) warnf(format string, args ...any) {

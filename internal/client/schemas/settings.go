@@ -46,14 +46,14 @@ func (c *Client) ChangeSettings(ctx context.Context, scope string, change Settin
 		if change == (Settings{}) {
 			return nil
 		}
-		return c.do(ctx, http.MethodPut, "/config"+pathSegment(scope), change, new(any))
+		return c.change(ctx, http.MethodPut, "/config"+pathSegment(scope), change, new(any))
 	}
 	setMode := func() error {
 		if mode == "" {
 			return nil
 		}
 		path := fmt.Sprintf("/mode%s?force=%t", pathSegment(scope), force)
-		return c.do(ctx, http.MethodPut, path, modeBody{mode}, new(any))
+		return c.change(ctx, http.MethodPut, path, modeBody{mode}, new(any))
 	}
 	first, second := setMode, setConfig
 	if strings.HasPrefix(mode, readOnlyMode) { // a read-only scope rejects a config
@@ -68,7 +68,7 @@ func (c *Client) ChangeSettings(ctx context.Context, scope string, change Settin
 // ResetSettings removes the mode and the whole config of a scope, which then inherits them.
 func (c *Client) ResetSettings(ctx context.Context, scope string) error {
 	for _, path := range []string{"/mode", "/config"} {
-		err := c.do(ctx, http.MethodDelete, path+pathSegment(scope), nil, new(any))
+		err := c.change(ctx, http.MethodDelete, path+pathSegment(scope), nil, new(any))
 		if err != nil && statusOf(err) != http.StatusNotFound {
 			return err
 		}

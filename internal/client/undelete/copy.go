@@ -129,7 +129,7 @@ func (j *job) oldSettings() (configs map[string]string, replicas int16) {
 }
 
 func (j *job) allocateProducer(ctx context.Context) error {
-	return admin.RetryUnlessPermanent(ctx, func() error {
+	return j.cl.RetryUnlessPermanent(ctx, func() error {
 		resp, err := kmsg.NewPtrInitProducerIDRequest().RequestWith(ctx, j.cl.Kafka)
 		if err == nil {
 			j.producer = ident.ProducerID(resp.ProducerID)

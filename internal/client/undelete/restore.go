@@ -72,7 +72,7 @@ type restorer struct {
 func Restore(ctx context.Context, cl *admin.Client, topics []string, o Options) (_ []*Restored, err error) {
 	r := restorer{Options: o, cl: cl}
 	topics = slices.Compact(slices.Sorted(slices.Values(topics)))
-	err = admin.RetryUnlessPermanent(ctx, func() (err error) { // a request may go to a broker that is down
+	err = cl.RetryUnlessPermanent(ctx, func() (err error) { // a request may go to a broker that is down
 		if r.listing, err = List(ctx, cl, topics...); err != nil {
 			return err
 		}

@@ -50,7 +50,7 @@ func (w *writer) resume(ctx context.Context) error {
 	w.builder.ProducerID, w.builder.ProducerEpoch = w.job.producer, 0
 	topic := w.job.As
 	var ends admin.Offsets
-	err := admin.RetryUnlessPermanent(ctx, func() (err error) {
+	err := w.job.cl.RetryUnlessPermanent(ctx, func() (err error) {
 		partition := map[string][]int32{topic: {w.index}}
 		ends, err = w.job.cl.ListOffsets(ctx, partition, admin.TimestampLatest, admin.ReadUncommitted)
 		return err
@@ -144,7 +144,7 @@ func (w *writer) flush(ctx context.Context) error {
 	}
 	w.builder.Reset(0)
 	w.buffer = batch
-	return admin.RetryUnlessPermanent(ctx, func() error {
+	return w.job.cl.RetryUnlessPermanent(ctx, func() error {
 		err := w.produce(ctx, batch)
 		if err != nil {
 			w.leader = -1

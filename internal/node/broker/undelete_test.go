@@ -102,7 +102,7 @@ func (c *undoCluster) expectCommitted(topic string, want map[int32][]string) {
 
 func (c *undoCluster) delete(topics ...string) {
 	c.t.Helper()
-	c.must(admin.RetryUnlessPermanent(c.context(), func() error { // the client may dial a node that is down
+	c.must(c.admin.RetryUnlessPermanent(c.context(), func() error { // the client may dial a node that is down
 		_, err := c.admin.DeleteTopics(c.context(), topics, admin.DeleteTopicOptions{})
 		return err
 	}))

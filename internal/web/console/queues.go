@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/client/queue"
 )
 
@@ -72,6 +73,7 @@ func (c *Console) redrive(ctx context.Context, s *session, q redriveQuery) (any,
 		return nil, err
 	}
 	defer release()
+	judge := s.changes.Watch()
 	result, err := queue.Redrive(ctx, s.admin, q.Name, queue.RedriveOptions{
 		Rate:          q.Rate,
 		BatchSize:     redriveBatch,
@@ -83,11 +85,11 @@ func (c *Console) redrive(ctx context.Context, s *session, q redriveQuery) (any,
 		ReadBudget:    redriveReadBudget,
 		BoundedMemory: true, // stops at a record that is too large to republish from within the broker
 	})
-	if errors.Is(err, context.DeadlineExceeded) && result.Read > 0 {
+	if errors.Is(err, context.DeadlineExceeded) && result.Read > 0 && !errors.Is(err, admin.ErrUnknownOutcome) {
 		err = nil // Remaining says how far it has come
 	}
 	if err != nil && result.Handled() == 0 {
 		return nil, err
 	}
-	return redriveOutcome{RedriveResult: result, Error: describeError(err)}, nil
+	return redriveOutcome{RedriveResult: result, Error: describeError(judge(err))}, nil
 }

@@ -76,14 +76,11 @@ func (s *session) noSubjectsError() error {
 // 401, which the browser would take for the end of its own login.
 func registryError(err error) error {
 	response, ok := errors.AsType[*sr.ResponseError](err)
-	if !ok || response.StatusCode == http.StatusUnauthorized {
+	if !ok || response.StatusCode == http.StatusUnauthorized || errors.Is(err, admin.ErrUnknownOutcome) {
 		return err
 	}
 	return statusError{response.StatusCode, err}
 }
-
-// changeError is registryError for a change, which the session's Kafka client does not see.
-func changeError(err error) error { return registryError(admin.DoubtIfUnanswered(err)) }
 
 // subjectSummary describes the latest version of a subject. It may have only the name.
 type subjectSummary struct {
@@ -242,10 +239,8 @@ func registerSchema(ctx context.Context, s *session, req newSchema) (any, error)
 		return nil, s.noSubjectsError()
 	}
 	schema := schemas.Schema{Text: req.Text, Type: req.Type, References: req.References}
-	client := schemas.NewClient(s.subjects)
-	existing, _ := client.Find(ctx, req.Name, schema) // Register meets the same error, unless it needs no READ
-	version, err := client.Register(ctx, req.Name, schema, false /* normalize */)
-	return map[string]any{"id": version.ID, "version": version.Number, "isNew": existing == nil}, changeError(err)
+	version, isNew, err := schemas.NewClient(s.subjects).RegisterAndCompare(ctx, req.Name, schema, false /* normalize */)
+	return map[string]any{"id": version.ID, "version": version.Number, "isNew": isNew}, registryError(err)
 }
 
 type compatibilityChange struct {
@@ -261,7 +256,7 @@ func setCompatibility(ctx context.Context, s *session, req compatibilityChange) 
 		return nil, invalidf("the subject must not be empty")
 	}
 	change := schemas.Settings{Level: req.Level}
-	return nil, changeError(schemas.NewClient(s.subjects).ChangeSettings(ctx, req.Name, change, false /* force */))
+	return nil, registryError(schemas.NewClient(s.subjects).ChangeSettings(ctx, req.Name, change, false /* force */))
 }
 
 // deleteSubject deletes softly, so that existing records can still be decoded.
@@ -270,5 +265,5 @@ func deleteSubject(ctx context.Context, s *session, req named) (any, error) {
 		return nil, s.noSubjectsError()
 	}
 	_, err := schemas.NewClient(s.subjects).Delete(ctx, req.Name, 0 /* all versions */, false /* permanent */)
-	return nil, changeError(err)
+	return nil, registryError(err)
 }

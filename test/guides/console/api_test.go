@@ -14,6 +14,13 @@ import (
 // callAPI sends what a page sends: a GET, or with a body a POST.
 func callAPI(t *testing.T, node *subject.Node, path string, body any) (status int, response []byte) {
 	t.Helper()
+	return callAPIWith(t, http.DefaultClient, node, path, body)
+}
+
+func callAPIWith(
+	t *testing.T, browser *http.Client, node *subject.Node, path string, body any,
+) (status int, response []byte) {
+	t.Helper()
 	method := http.MethodGet
 	var encoded []byte
 	if body != nil {
@@ -23,7 +30,7 @@ func callAPI(t *testing.T, node *subject.Node, path string, body any) (status in
 	req, err := http.NewRequestWithContext(t.Context(), method, "http://"+node.HTTP+"/api/"+path, bytes.NewReader(encoded))
 	must(t, err)
 	req.Header.Set("X-Moldau-Console", "1")
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := browser.Do(req)
 	must(t, err)
 	defer resp.Body.Close()
 	response, err = io.ReadAll(resp.Body)

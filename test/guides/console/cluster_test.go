@@ -2,6 +2,7 @@ package console
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"math"
 	"net/url"
@@ -99,30 +100,38 @@ func TestBrokerDown(t *testing.T) {
 	b.inspect("gone")
 }
 
+// startSlowMove fills a topic with one replica, and starts to move it to another broker, which takes half an hour.
+func (c client) startSlowMove(topic string) {
+	for range 20 {
+		value := make([]byte, 900_000)
+		rand.Read(value) // so that it is not compressed
+		c.produce(&kgo.Record{Topic: topic, Value: value})
+	}
+	ctx := c.t.Context()
+	topics, err := c.admin.ListTopics(ctx, topic)
+	must(c.t, err)
+	target := topics[topic].Partitions[0].Leader%3 + 1
+	_, err = c.admin.AlterTopicConfigs(ctx, []kadm.AlterConfig{
+		{Name: "follower.replication.throttled.replicas", Value: new("*")},
+	}, topic)
+	must(c.t, err)
+	_, err = c.admin.AlterBrokerConfigs(ctx, []kadm.AlterConfig{
+		{Name: "follower.replication.throttled.rate", Value: new("10000")},
+	}, target)
+	must(c.t, err)
+	var req kadm.AlterPartitionAssignmentsReq
+	req.Assign(topic, 0, []int32{target})
+	altered, err := c.admin.AlterPartitionAssignments(ctx, req)
+	must(c.t, err)
+	must(c.t, altered.Error())
+}
+
 func TestReassignment(t *testing.T) {
 	skipInSample(t)
 	nodes := subject.StartCluster(t, 3)
-	cl := connect(t, nodes[0].Address, kgo.ProducerBatchCompression(kgo.NoCompression()))
+	cl := connect(t, nodes[0].Address)
 	cl.createTopic("orders", 1, 1)
-	for range 20 {
-		cl.produce(&kgo.Record{Topic: "orders", Value: make([]byte, 900_000)})
-	}
-	topics, err := cl.admin.ListTopics(t.Context(), "orders")
-	must(t, err)
-	target := topics["orders"].Partitions[0].Leader%3 + 1
-	_, err = cl.admin.AlterTopicConfigs(t.Context(), []kadm.AlterConfig{
-		{Name: "follower.replication.throttled.replicas", Value: new("*")},
-	}, "orders")
-	must(t, err)
-	_, err = cl.admin.AlterBrokerConfigs(t.Context(), []kadm.AlterConfig{
-		{Name: "follower.replication.throttled.rate", Value: new("10000")},
-	}, target)
-	must(t, err)
-	var req kadm.AlterPartitionAssignmentsReq
-	req.Assign("orders", 0, []int32{target})
-	altered, err := cl.admin.AlterPartitionAssignments(t.Context(), req)
-	must(t, err)
-	must(t, altered.Error())
+	cl.startSlowMove("orders")
 	b := openTab(t, "http://"+nodes[0].HTTP)
 	b.visit("/", "Reassignments in progress", "of 17.2 MiB")
 	b.page.MustEval(`() => scrollTo(0, 1000)`)

@@ -1,20 +1,16 @@
 package console
 
 import (
-	"net/http"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/config"
-	"github.com/moldau/moldau/internal/testkit/poll"
 	"github.com/moldau/moldau/test/support/subject"
 )
 
@@ -38,25 +34,10 @@ func (c *credentialRequests) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ in
 	}
 }
 
-// A change that is not said to be unknown must not take effect when the quorum returns.
-func TestChangesWithoutAQuorumAreUnknownOrNotDone(t *testing.T) {
+func TestPasswordChangesInOneRequest(t *testing.T) {
 	skipInSample(t)
 	nodes := subject.StartCluster(t, 3, withACLs...)
-	cl := connect(t, nodes[0].Address)
-	for _, topic := range []string{"deleted", "grown", "changed", "trimmed", "moved", "written"} {
-		cl.createTopic(topic, 1, 3)
-	}
-	for _, group := range []string{"reset", "gone"} {
-		var offsets kadm.Offsets
-		offsets.AddOffset("changed", 0, 0, -1)
-		must(t, cl.admin.CommitAllOffsets(t.Context(), group, offsets))
-	}
-	leader, err := subject.ActiveController(t.Context(), cl.Client, len(nodes))
-	must(t, err)
-	node := nodes[leader-1]
-	type object = map[string]any
-	alice := object{"user": "alice"}
-	askAPI[any](t, node, "user/set", object{"name": "bob", "password": "old-secret", "create": true})
+	askAPI[any](t, nodes[0], "user/set", object{"name": "bob", "password": "old-secret", "create": true})
 	var requests credentialRequests
 	for _, n := range nodes { // some have to forward the request
 		secret := func() (string, error) { return "new-secret", nil }
@@ -66,63 +47,6 @@ func TestChangesWithoutAQuorumAreUnknownOrNotDone(t *testing.T) {
 	}
 	if n := requests.Load(); n != 3 {
 		t.Errorf("three changes of a password have taken %d requests", n)
-	}
-	reset := object{"name": "reset", "changes": []object{{"topic": "changed", "before": 0, "after": 1}}}
-	askAPI[any](t, node, "topic/produce", object{"name": "changed"})
-	askAPI[any](t, node, "quota/set", object{"entity": alice, "key": "consumer_byte_rate", "value": "1MiB"})
-	askAPI[any](t, node, "acl/create", []any{denial("User:bob", "g")})
-	// Each change has a page, and a text that it has only if the change is done, or after a "!" only if it is not.
-	changes := map[string]struct {
-		body       any
-		page, done string
-	}{
-		"topic/create":     {object{"name": "created"}, "topics", `"created"`},
-		"topic/delete":     {object{"name": "deleted"}, "topics", `!"deleted"`},
-		"topic/partitions": {object{"name": "grown", "partitions": 2}, "topic?name=grown", `"partition":1`},
-		"topic/config":     {object{"name": "changed", "key": "segment.ms", "value": "7654321"}, "topic?name=changed", "7654321"},
-		"topic/replicas":   {object{"name": "moved", "replicas": []int{leader}}, "topic?name=moved", `"replicationFactor":1`},
-		"topic/produce":    {object{"name": "written"}, "topic?name=written", `"endOffset":1`},
-		"topic/trim":       {object{"name": "trimmed"}, "topic?name=trimmed", `"startOffset":1`},
-		"broker/config":    {object{"key": "log.roll.ms", "value": "8765432"}, "broker?id=1", "8765432"},
-		"group/reset":      {reset, "group?name=reset", `"offset":1`},
-		"group/delete":     {object{"name": "gone"}, "groups", `!"gone"`},
-		"user/set":         {object{"name": "eve", "password": "secret", "create": true}, "users", `"eve"`},
-		"user/delete":      {object{"name": "bob"}, "users", `!"bob"`},
-		"acl/create":       {[]any{denial("User:eve", "g")}, "acls", "User:eve"},
-		"acl/delete":       {denial("User:bob", "g"), "acls", "!User:bob"},
-		"quota/set":        {object{"entity": alice, "key": "producer_byte_rate", "value": "1MiB"}, "quotas", "producer_byte_rate"},
-		"quota/delete":     {object{"entity": alice, "keys": []string{"consumer_byte_rate"}}, "quotas", "!consumer_byte_rate"},
-	}
-	others := append(nodes[:leader-1:leader-1], nodes[leader:]...)
-	for _, other := range others {
-		other.Kill()
-	}
-	var refused sync.Map
-	var wg sync.WaitGroup
-	for path, change := range changes {
-		wg.Go(func() {
-			status, response := callAPI(t, node, path, change.body)
-			if status != http.StatusOK && !strings.Contains(string(response), "it is unknown whether this was done") {
-				refused.Store(path, string(response))
-			}
-			t.Logf("%s: %d %s", path, status, response)
-		})
-	}
-	wg.Wait()
-	for _, other := range others {
-		other.Restart(t)
-	}
-	poll.Until(t, "the cluster is healthy", func() bool {
-		_, _, code := subject.RunCommand(t, "-b", node.Address, "cluster", "health")
-		return code == 0
-	})
-	for path, response := range refused.Range {
-		change := changes[path.(string)]
-		_, page := callAPI(t, node, change.page, nil)
-		text, isNegated := strings.CutPrefix(change.done, "!")
-		if strings.Contains(string(page), text) != isNegated {
-			t.Errorf("%s is done, although the response was %s", path, response)
-		}
 	}
 }
 

@@ -89,7 +89,7 @@ func (s *Source) register(ctx context.Context, records ...*avroRecord) error {
 			// If the registry refuses, an operator has chosen the level.
 			err := registry.ChangeSettings(ctx, r.subject, schemas.Settings{Level: "NONE"}, false /* force */)
 			if err != nil && rejectionOf(err) == nil {
-				return fmt.Errorf("set the compatibility of %s: %w", r.subject, err)
+				return outageError("set the compatibility of "+r.subject, err)
 			}
 		}
 		version, err := registry.Register(ctx, r.subject, schemas.Schema{Text: r.schema()}, false /* normalize */)
@@ -106,12 +106,15 @@ func (s *Source) register(ctx context.Context, records ...*avroRecord) error {
 			return rejected
 		}
 		if err != nil {
-			return fmt.Errorf("register the schema for %s: %w", r.subject, err)
+			return outageError("register the schema for "+r.subject, err)
 		}
 		r.schemaID = version.ID
 	}
 	return nil
 }
+
+// outageError drops the hint about an unknown outcome, because the source repeats the request by itself.
+func outageError(action string, err error) error { return errors.New(action + ": " + err.Error()) }
 
 // rejectionOf returns the registry's response if a retry would get the same one, or nil.
 func rejectionOf(err error) *sr.ResponseError {
