@@ -91,10 +91,11 @@ func (r *runner) judgeDeletion(d *delivery, o outcome) kgo.AckStatus {
 	if r.health.confirmAbsence(d.id(), time.Now()) {
 		return kgo.AckAccept
 	}
-	if !r.health.hasSucceeded() { // otherwise it is too common for the log
-		d.failure = o.text + " for a deletion, which waits until another request shows that the URL is right"
+	if r.health.hasSucceeded() { // it is then too common for the log, and the next success may be near
+		return d.postpone(probeIntervalMin)
 	}
-	return d.postpone(probeIntervalMin)
+	d.failure = o.text + " for a deletion, which waits until another request shows that the URL is right"
+	return d.postpone(postponementMin)
 }
 
 func (r *runner) send(ctx context.Context, d *delivery) outcome {
