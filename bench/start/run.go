@@ -55,7 +55,7 @@ func Run(args []string, stdout, stderr io.Writer) int {
 	// 63 records are the most that fit into a batch of 64 KiB.
 	o.IntVar(&o.records, "records", 63, "1 KiB records per batch; smaller batches give recovery more headers to read")
 	o.IntVar(&o.idle, "idle", 100_000, "partitions without records")
-	o.StringVar(&o.baseline, "baseline", "", "path of another Moldau binary, to compare idle memory and the dev command")
+	o.StringVar(&o.baseline, "baseline", "", "path of another Moldau binary, to compare idle memory and dev")
 	const constraints = "-partitions, -gib, -records and -idle must be positive"
 	code, ok := o.ParseArgs(args, stdout, stderr, constraints, func() bool {
 		return o.partitions >= 1 && o.gib > 0 && o.idle >= 1 && o.records >= 1

@@ -51,7 +51,8 @@ func (c valueChange) maskSourceHeaders(headers []kgo.RecordHeader) []kgo.RecordH
 	masked := make([]kgo.RecordHeader, 0, len(headers))
 	for _, h := range headers {
 		if namesFields(h) {
-			if h.Value = c.maskFields(h); h.Value == nil {
+			h.Value = c.maskFields(h)
+			if h.Value == nil {
 				continue
 			}
 		}
