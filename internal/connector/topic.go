@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -13,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
@@ -24,6 +27,21 @@ type Topic struct {
 	Listed     time.Time
 	// TombstoneLifetime is the delete.retention.ms of a compacted topic, and otherwise 0.
 	TombstoneLifetime time.Duration
+
+	recordsEnd map[int32]int64 // as in admin.LogOffsets
+}
+
+// Lag returns the lag in a partition of a reader whose next offset is given. As in every view, it includes the
+// records that wait behind an open transaction.
+func (t Topic) Lag(partition int32, next int64) int64 {
+	const name = ""
+	bounds := t.Partitions[partition]
+	logs := admin.LogOffsets{
+		Start:      admin.Offsets{name: {partition: bounds.Start}},
+		End:        admin.Offsets{name: {partition: bounds.End}},
+		RecordsEnd: admin.Offsets{name: t.recordsEnd},
+	}
+	return logs.Measure(admin.Progress{Next: admin.Offsets{name: {partition: next}}}, name, partition).Records
 }
 
 // Bounds are the log start offset, the last stable offset and the high watermark of a partition.
@@ -60,7 +78,23 @@ func DescribeTopics(ctx context.Context, client *kgo.Client, names ...string) (m
 	if err := listBounds(ctx, requests, existing, topics); err != nil {
 		return nil, fmt.Errorf("list the offsets of the topics: %w", err)
 	}
+	listRecordsEnds(ctx, client, topics)
 	return topics, readTombstoneLifetimes(ctx, requests, existing, topics)
+}
+
+// listRecordsEnds skips the partitions that do not answer, whose lag then includes the markers at their end.
+func listRecordsEnds(ctx context.Context, client *kgo.Client, topics map[string]Topic) {
+	partitions := map[string][]int32{}
+	for name, topic := range topics {
+		if topic.Exists {
+			partitions[name] = slices.Collect(maps.Keys(topic.Partitions))
+		}
+	}
+	for name, ends := range admin.NewClient(client).OptionalOffsets(ctx, partitions, admin.TimestampRecordsEnd) {
+		topic := topics[name]
+		topic.recordsEnd = ends
+		topics[name] = topic
+	}
 }
 
 func listBounds(ctx context.Context, requests *kadm.Client, names []string, topics map[string]Topic) error {

@@ -73,7 +73,15 @@ func (p position) equals(other position) bool {
 	return p.TopicID == other.TopicID && maps.Equal(p.Partitions, other.Partitions)
 }
 
-// lag returns the number of offsets up to the last stable offsets.
+// reportedLag returns the lag that every view shows.
+func (p position) reportedLag(topic connector.Topic) (lag int64) {
+	for partition := range topic.Partitions {
+		lag += topic.Lag(partition, p.Partitions[partition].Next)
+	}
+	return lag
+}
+
+// lag returns the number of offsets up to the last stable offsets, which is what the sink can read.
 func (p position) lag(topic connector.Topic) (lag int64) {
 	for partition, b := range topic.Partitions {
 		lag += max(b.Stable-max(p.Partitions[partition].Next, b.Start), 0)

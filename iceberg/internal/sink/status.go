@@ -28,7 +28,7 @@ func (f *feed) report(update func(*tableStatus)) {
 	f.mu.Lock()
 	update(&f.mu.status)
 	if f.stored.Partitions != nil {
-		f.mu.status.Lag = new(f.stored.lag(f.topic))
+		f.mu.status.Lag = new(f.stored.reportedLag(f.topic))
 	}
 	f.mu.Unlock()
 	f.reportTables()
@@ -98,7 +98,8 @@ func (s *sink) writeMetrics(w *metric.Writer) {
 	}
 	for _, f := range feeds {
 		if lag := f.status().Lag; lag != nil {
-			w.Gauge("moldau_iceberg_sink_lag", "Committed offsets that the table lacks.", float64(*lag), labels(f)...)
+			w.Gauge("moldau_iceberg_sink_lag", "Offsets that the table lacks, also behind an open transaction.",
+				float64(*lag), labels(f)...)
 		}
 	}
 	for _, f := range feeds {

@@ -80,10 +80,12 @@ func (cl *Client) measureConnector(ctx context.Context, d *ConnectorDescription)
 		measured, _ := cl.measureGroup(ctx, group, topics, d.Kind != ConnectorSink /* startsAtOldest */)
 		maps.Copy(lags, measured)
 	} else {
-		open, _ := cl.MeasureOpenRecords(ctx, topics) // the sink counts only committed records
+		open, _ := cl.MeasureOpenRecords(ctx, topics) // the sink does not know what blocks it
 		for _, t := range d.Tables {
 			if lag, isKnown := open[t.Topic]; isKnown {
-				lag.Add(t.reportedLag())
+				reported := t.reportedLag() // it is a few seconds old
+				lag.Records = max(lag.Records, reported.Records)
+				lag.IsLowerBound = lag.IsLowerBound || reported.IsLowerBound
 				lags[t.Topic] = lag
 			}
 		}

@@ -103,7 +103,7 @@ func (cl *Client) ReadLogOffsets(ctx context.Context, partitions map[string][]in
 	o.Start = cl.OptionalOffsets(ctx, partitions, TimestampEarliest)
 	readProgress()
 	var wg sync.WaitGroup
-	wg.Go(func() { o.RecordsEnd = cl.OptionalOffsets(ctx, partitions, timestampRecordsEnd) })
+	wg.Go(func() { o.RecordsEnd = cl.OptionalOffsets(ctx, partitions, TimestampRecordsEnd) })
 	wg.Go(func() {
 		ctx, end := cl.LimitDetail(ctx, "offsets")
 		defer end()

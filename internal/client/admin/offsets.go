@@ -40,8 +40,9 @@ const (
 	TimestampEarliest = -2
 	// TimestampEarliestLocal asks for the local log start offset (KIP-405).
 	TimestampEarliestLocal = -4
-	// timestampRecordsEnd is sent as TimestampLatest with wire.RecordsEndTag, which other brokers ignore.
-	timestampRecordsEnd = math.MinInt64
+	// TimestampRecordsEnd asks for LogOffsets.RecordsEnd. It is sent as TimestampLatest with wire.RecordsEndTag, which
+	// other brokers ignore.
+	TimestampRecordsEnd = math.MinInt64
 )
 
 // Isolation levels of ListOffsets and Fetch.
@@ -89,7 +90,7 @@ func newListOffsetsRequest(partitions map[string][]int32, timestamp int64, isola
 		for _, n := range numbers {
 			p := kmsg.NewListOffsetsRequestTopicPartition()
 			p.Partition, p.Timestamp = n, timestamp
-			if timestamp == timestampRecordsEnd {
+			if timestamp == TimestampRecordsEnd {
 				p.Timestamp = TimestampLatest
 				p.UnknownTags.Set(wire.RecordsEndTag, []byte{1})
 			}

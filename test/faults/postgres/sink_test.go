@@ -9,6 +9,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -179,6 +180,19 @@ func TestSinkUpsertsAndDeletes(t *testing.T) {
 			r.await(allRows, c.want)
 		})
 	}
+}
+
+func TestSinkLagIncludesRecordsBehindATransaction(t *testing.T) {
+	t.Parallel()
+	r := newSinkRigOn(newRig(t), appendTable)
+	sink := r.startSink("--metrics-address", "127.0.0.1:0")
+	open := r.newProducer(kgo.TransactionalID(r.name), kgo.TransactionTimeout(10*time.Minute))
+	r.noError(open.BeginTransaction())
+	r.produceWith(open, `{"id":1,"v":"open"}`)
+	r.produce(`{"id":2,"v":"a"}`, `{"id":3,"v":"b"}`)
+	sink.awaitMetrics(`moldau_pg_sink_lag{.*} 3\n`)
+	r.noError(open.EndTransaction(t.Context(), kgo.TryCommit))
+	sink.awaitMetrics(`moldau_pg_sink_lag{.*} 0\n`)
 }
 
 func TestSinkAppendsOnlyCommittedRecords(t *testing.T) {

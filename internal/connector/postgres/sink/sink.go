@@ -407,8 +407,8 @@ func (s *Sink) writeMetrics(w *metric.Writer) {
 	state, _ := s.runner.State()
 	for _, t := range tables {
 		if t.Lag != nil && state == admin.ConnectorRunning { // otherwise it has not looked at the topics since
-			w.Gauge("moldau_pg_sink_lag", "Committed offsets that are not applied yet.", float64(*t.Lag),
-				s.runner.Labels("topic", t.Topic)...)
+			w.Gauge("moldau_pg_sink_lag", "Offsets that are not applied yet, also behind an open transaction.",
+				float64(*t.Lag), s.runner.Labels("topic", t.Topic)...)
 		}
 	}
 }

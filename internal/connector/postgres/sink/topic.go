@@ -150,7 +150,17 @@ func (s *session) commitToGroup(ctx context.Context) error {
 
 func (f *feed) lag() (lag int64) {
 	for partition, p := range f.positions {
-		lag += max(f.topicInfo.Partitions[partition].Stable-p.next, 0)
+		lag += f.topicInfo.Lag(partition, p.next)
 	}
 	return lag
+}
+
+// hasAllCommitted reports whether the feed has reached the last stable offsets.
+func (f *feed) hasAllCommitted() bool {
+	for partition, p := range f.positions {
+		if p.next < f.topicInfo.Partitions[partition].Stable {
+			return false
+		}
+	}
+	return true
 }

@@ -176,7 +176,7 @@ func (w *writer) decode(ctx context.Context, records []*kgo.Record) error {
 	if len(w.changes) == 0 {
 		return nil
 	}
-	if f.lag() == 0 && slices.ContainsFunc(w.changes, func(c change) bool { return c.isWholeRow }) {
+	if f.hasAllCommitted() && slices.ContainsFunc(w.changes, func(c change) bool { return c.isWholeRow }) {
 		d.forgetFormerNames()
 	}
 	if d.nulledColumn != "" && !f.hasWarnedOfNull {
