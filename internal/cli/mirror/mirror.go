@@ -370,7 +370,7 @@ func writeFailover(c *command.CLI, w io.Writer, r mirrorctl.Report) {
 		return
 	}
 	fmt.Fprintln(w)
-	writeMirrorPartitions(w, partitions)
+	writeMirrorPartitions(w, r, partitions)
 	fmt.Fprintln(w, "\nThis is the last known lag. Whatever the source accepted after the last contact is missing too.")
 	fmt.Fprintf(w, "Groups may read records again; their offsets were last copied: %s.\n", formatLastSync(c, r))
 	fmt.Fprintln(w, "A transaction may be committed in one partition, and aborted or absent in another.")

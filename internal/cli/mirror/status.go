@@ -12,7 +12,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/cli/command"
-	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/client/mirroradmin"
 	"github.com/moldau/moldau/internal/kit/humanize"
 	"github.com/moldau/moldau/internal/proto/mirrorctl"
@@ -104,7 +103,7 @@ func writeMirrorStatus(c *command.CLI, w io.Writer, r mirrorctl.Report, showsAll
 	} else if r.LastSync.IsZero() {
 		schemas = "unknown"
 	}
-	records := mirroradmin.TotalLag(r).Phrase()
+	total := mirroradmin.TotalLag(r)
 	command.WriteFields(w,
 		"mirror", r.Name,
 		"source", command.Printable(r.SourceClusterID),
@@ -113,7 +112,7 @@ func writeMirrorStatus(c *command.CLI, w io.Writer, r mirrorctl.Report, showsAll
 		"schemas", schemas,
 		"last sync", formatLastSync(c, r),
 		"snapshot", formatSnapshot(r.Snapshot),
-		"lag", records+", "+formatMirrorLag(r.LagSeconds))
+		"lag", total.Phrase()+", "+formatMirrorLag(r.LagSeconds)+total.Remarks())
 	var rows [][]string
 	var all []wire.MirrorPartitionStatus
 	for _, topic := range r.Topics {
@@ -132,7 +131,7 @@ func writeMirrorStatus(c *command.CLI, w io.Writer, r mirrorctl.Report, showsAll
 	}
 	if len(all) > 0 {
 		fmt.Fprintln(w)
-		writeMirrorPartitions(w, all)
+		writeMirrorPartitions(w, r, all)
 	}
 	WriteFindings(w, r)
 }
@@ -165,21 +164,24 @@ func formatLastSync(c *command.CLI, r mirrorctl.Report) string {
 	return max(c.Now().Sub(r.LastSync), 0).Round(time.Second).String() + " ago"
 }
 
-func writeMirrorPartitions(w io.Writer, partitions []wire.MirrorPartitionStatus) {
+func writeMirrorPartitions(w io.Writer, r mirrorctl.Report, partitions []wire.MirrorPartitionStatus) {
+	topics := map[string]mirrorctl.TopicReport{}
+	for _, topic := range r.Topics {
+		topics[topic.Name] = topic
+	}
 	var rows [][]string
 	for _, p := range partitions {
-		sourceEnd, lag := "unknown", "unknown"
+		sourceEnd := "unknown"
 		// The end offset in the source is negative until it is known.
 		if p.SourceEnd >= 0 {
 			sourceEnd = fmt.Sprint(p.SourceEnd)
-			lag = admin.Lag{Records: p.LagRecords, IsLowerBound: p.Problem != "" || p.Stopped != ""}.Count()
 		}
 		rows = append(rows, []string{
 			p.Topic,
 			fmt.Sprint(p.Partition),
 			fmt.Sprint(p.HighWatermark),
 			sourceEnd,
-			lag,
+			mirroradmin.PartitionLag(topics[p.Topic], p).Count(),
 			formatMirrorLag(p.LagSeconds),
 			cmp.Or(command.Printable(partitionProblem(p)), "-"),
 		})

@@ -25,10 +25,31 @@ func LagOf(topic mirrorctl.TopicReport) *admin.Lag {
 	if topic.State == staterecord.Promoted || topic.Detached != "" {
 		return nil
 	}
-	return &admin.Lag{Records: topic.LagRecords, IsLowerBound: topic.LagUnknown}
+	lag := admin.Lag{Records: topic.LagRecords, IsLowerBound: topic.LagUnknown}
+	for _, p := range topic.Partitions {
+		lag.DeletedUnread += PartitionLag(topic, p).DeletedUnread
+	}
+	return &lag
+}
+
+// PartitionLag returns the lag in a partition of a topic. If the topic's lag is only a lower bound, so is that of each
+// partition that is not known to be current.
+func PartitionLag(topic mirrorctl.TopicReport, p wire.MirrorPartitionStatus) admin.Lag {
+	isCopying := p.SourceEnd >= 0 && p.Problem == "" && p.Stopped == ""
+	lag := admin.Lag{Records: p.LagRecords, IsLowerBound: !isCopying || (topic.LagUnknown && p.LagSeconds > 0)}
+	for _, skipped := range p.Skipped {
+		lag.DeletedUnread += int64(skipped.End - skipped.Start)
+	}
+	return lag
 }
 
 // TotalLag returns the lag of a mirror.
 func TotalLag(r mirrorctl.Report) admin.Lag {
-	return admin.Lag{Records: r.LagRecords, IsLowerBound: r.LagUnknown}
+	total := admin.Lag{IsLowerBound: r.LagUnknown}
+	for _, topic := range r.Topics {
+		if lag := LagOf(topic); lag != nil {
+			total.Add(*lag)
+		}
+	}
+	return total
 }

@@ -14,18 +14,24 @@ import (
 // startCounter runs a Kafka Streams application with group.protocol=streams until the test ends. It
 // counts the topic "words" into "counts".
 func startCounter(t *testing.T, address string) {
+	startStreamsProgram(t, "../../interop/streamsgroups/testdata/Counter.java",
+		"bootstrap.servers="+address, "state.dir="+t.TempDir(), "client.id=java-counter")
+}
+
+// startStreamsProgram runs a source file with Kafka Streams on the class path, at most until the test ends.
+func startStreamsProgram(t *testing.T, fileAndArgs ...string) *process.Process {
 	classPath, err := peers.StreamsClassPath()
 	if err != nil {
 		peers.SkipOrFail(t, err)
 	}
-	command := peers.JavaCommand(context.Background(), "-Djava.io.tmpdir="+t.TempDir(),
-		"-cp", classPath, "../../interop/streamsgroups/testdata/Counter.java",
-		"bootstrap.servers="+address, "state.dir="+t.TempDir(), "client.id=java-counter")
+	options := []string{"-Djava.io.tmpdir=" + t.TempDir(), "-cp", classPath}
+	command := peers.JavaCommand(context.Background(), append(options, fileAndArgs...)...)
 	_, err = command.StdinPipe() // it stops at the end of its input
 	must(t, err)
 	p, err := process.Start(command)
 	must(t, err)
 	t.Cleanup(p.Kill)
+	return p
 }
 
 func TestJavaApplicationAndItsMetrics(t *testing.T) {

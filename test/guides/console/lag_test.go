@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"reflect"
 	"slices"
 	"strings"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/testkit/poll"
+	"github.com/moldau/moldau/internal/testkit/process"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/serde"
 	"github.com/moldau/moldau/test/support/subject"
@@ -32,6 +34,13 @@ func lagOf(rows []namedLag, name string) admin.Lag {
 	return admin.Lag{Records: -1}
 }
 
+// applications returns one of the streams library, and one of Kafka Streams for each group protocol.
+func applications() []string { return []string{"app", "java-classic", "java-streams"} }
+
+func committingGroups() []string {
+	return append(applications(), "billing", "moldau-pipe-copy", "moldau-pg-sink-archive")
+}
+
 // lagViews returns each way to see the lag of the readers of startReaders.
 func lagViews(t *testing.T, node *subject.Node) map[string]func() admin.Lag {
 	views := map[string]func() admin.Lag{}
@@ -41,20 +50,24 @@ func lagViews(t *testing.T, node *subject.Node) map[string]func() admin.Lag {
 	command := func(line, name string) {
 		views["command "+line+" "+name] = func() admin.Lag { return lagOf(askCommand[[]namedLag](t, node, line), name) }
 	}
-	for _, group := range []string{"billing", "jobs", "app", "moldau-pipe-copy", "moldau-pg-sink-archive"} {
+	for _, group := range append(committingGroups(), "jobs") {
 		page("groups", group)
 		page("topic/groups?name=orders", group)
 		command("group list", group)
 		command("group describe "+group, group)
 		views["page of "+group] = func() admin.Lag { return askAPI[admin.Lag](t, node, "group?name="+group, nil) }
 	}
-	page("applications", "app")
-	views["page of the application"] = func() admin.Lag {
-		return askAPI[struct{ Lag admin.Lag }](t, node, "application?name=app", nil).Lag
+	for _, app := range applications() {
+		page("applications", app)
+		views["page of the application "+app] = func() admin.Lag {
+			return askAPI[struct{ Lag admin.Lag }](t, node, "application?name="+app, nil).Lag
+		}
+		for _, line := range []string{"streams lag " + app, "streams describe " + app} {
+			views["command "+line] = func() admin.Lag { return askCommand[admin.Lag](t, node, line) }
+		}
 	}
-	for _, line := range []string{"streams lag app", "streams describe app"} {
-		views["command "+line] = func() admin.Lag { return askCommand[admin.Lag](t, node, line) }
-	}
+	page("connectors", "lake")
+	command("iceberg status", "lake")
 	for name, system := range map[string]string{"copy": "pipe", "archive": "pg"} {
 		page("connectors", name)
 		command(system+" status", name)
@@ -77,6 +90,7 @@ func startReaders(t *testing.T, node *subject.Node, cl client, records int) {
 	app, err := streams.New(topology, streams.Config{ApplicationID: "app", Brokers: []string{node.Address}})
 	must(t, err)
 	must(t, app.CatchUp(t.Context()))
+	runKafkaStreams(t, node, cl, records)
 
 	// A sink without its database repeats its last lag.
 	var offsets kadm.Offsets
@@ -88,6 +102,36 @@ func startReaders(t *testing.T, node *subject.Node, cl client, records int) {
 		State:  admin.ConnectorRetrying,
 		Tables: []admin.ConnectorTable{{Table: "orders", Topic: "orders", Lag: new(int64(0))}},
 	})
+}
+
+// runKafkaStreams runs the Java applications until they have committed the records.
+func runKafkaStreams(t *testing.T, node *subject.Node, cl client, records int) {
+	java := startStreamsProgram(t, "testdata/Readers.java", node.Address, t.TempDir())
+	defer java.Kill()
+	for _, app := range applications()[1:] {
+		poll.Every(time.Second).For(5*time.Minute).Until(t, app+" has committed", func() bool {
+			offsets, _ := cl.admin.FetchOffsets(t.Context(), app)
+			return offsets["orders"][0].At == int64(records)
+		})
+	}
+}
+
+// startIcebergSink starts a sink that commits what orders has now, and nothing later. It returns a view of its metric.
+func startIcebergSink(t *testing.T, node *subject.Node) (metric func() admin.Lag) {
+	subject.InstallIceberg(t)
+	address := freeAddress(t)
+	sink, err := process.Start(subject.NewCommand(t, t.Context(), "-b", node.Address, "iceberg", "sink", "lake",
+		"--topics", "orders", "--warehouse", t.TempDir(), "--commit-interval", "1h", "--metrics-address", address))
+	must(t, err)
+	t.Cleanup(sink.Kill)
+	return metricView(&subject.Node{HTTP: address}, "moldau_iceberg_sink_lag")
+}
+
+func metricView(server *subject.Node, name string) func() admin.Lag {
+	return func() admin.Lag {
+		records, exists := server.Metrics()[name]
+		return admin.Lag{Records: int64(records), IsLowerBound: !exists}
+	}
 }
 
 // report acts as a running connector, until the test ends.
@@ -121,17 +165,20 @@ func awaitLag(t *testing.T, situation string, views map[string]func() admin.Lag,
 
 func TestEveryViewHasTheTrueLag(t *testing.T) {
 	skipInSample(t)
-	node := subject.StartNode(t, "group.initial.rebalance.delay.ms=0")
+	node := subject.StartNode(t, "group.initial.rebalance.delay.ms=0", "group.streams.initial.rebalance.delay.ms=0")
 	cl := connect(t, node.Address)
 	cl.createTopic("orders", 1, 1)
 	cl.produce(orders(5)...)
 	startReaders(t, node, cl, 5)
+	metrics := map[string]func() admin.Lag{"metric of the Iceberg sink": startIcebergSink(t, node)}
 	views := lagViews(t, node)
+	awaitLag(t, "caught up", metrics, admin.Lag{})
 	awaitLag(t, "caught up", views, admin.Lag{})
 
 	cl.produce(orders(400)...)
 	awaitLag(t, "stopped", views, admin.Lag{Records: 400})
-	for _, group := range []string{"billing", "app", "moldau-pipe-copy", "moldau-pg-sink-archive"} {
+	awaitLag(t, "stopped", metrics, admin.Lag{Records: 400})
+	for _, group := range committingGroups() {
 		// rules.yml records the lag from these.
 		offset := fmt.Sprintf(`kafka_consumergroup_current_offset{consumergroup=%q,topic="orders",partition="0"} 5`, group)
 		poll.Until(t, "the metrics have the lag of "+group, func() bool {
@@ -141,35 +188,33 @@ func TestEveryViewHasTheTrueLag(t *testing.T) {
 		})
 	}
 
-	report(t, node, admin.Iceberg, admin.ConnectorStatus{
-		Kind:   admin.ConnectorSink,
-		Name:   "lake",
-		State:  admin.ConnectorRunning,
-		Tables: []admin.ConnectorTable{{Table: "orders", Topic: "orders", Lag: new(int64(400))}},
-	})
-	views["page of the Iceberg sink"] = func() admin.Lag { return lagOf(askAPI[[]namedLag](t, node, "connectors", nil), "lake") }
 	open := connect(t, node.Address, kgo.TransactionalID("checkout"), kgo.TransactionTimeout(10*time.Minute))
 	must(t, open.BeginTransaction())
 	open.produce(orders(1)...)
 	cl.produce(orders(99)...)
 	blocked := admin.Lag{Records: 500, BlockedBy: []string{"checkout"}}
 	awaitLag(t, "behind a transaction", views, blocked)
+	awaitLag(t, "behind a transaction", metrics, admin.Lag{Records: 500})
 	if queue := askCommand[[]namedLag](t, node, "queue list"); !slices.Equal(queue[0].BlockedBy, blocked.BlockedBy) {
 		t.Errorf("the queue is blocked by %q", queue[0].BlockedBy)
 	}
 	b := openTab(t, "http://"+node.HTTP)
 	b.visitAll("blocked-", "connectors|behind transaction checkout 500", "queue?name=jobs|wait for a transaction",
-		"application?name=app|wait for a transaction", "|archive (PostgreSQL sink) is not working")
+		"application?name=app|wait for a transaction", "application?name=java-streams|wait for a transaction",
+		"application?name=java-classic|wait for a transaction", "|archive (PostgreSQL sink) is not working")
 
-	delete(views, "page of the Iceberg sink")
 	must(t, open.EndTransaction(t.Context(), kgo.TryCommit))
 	runCommand(t, node, "topic trim-prefix orders --before 305")
 	// A queue moves its start offset, and reports those records as expired.
-	for name := range views {
-		if strings.Contains(name, "jobs") {
+	maps.DeleteFunc(views, func(name string, _ func() admin.Lag) bool { return strings.Contains(name, "jobs") })
+	// The Iceberg sink has read them, and will commit them.
+	for name, view := range views {
+		if strings.Contains(name, "lake") {
+			metrics[name] = view
 			delete(views, name)
 		}
 	}
+	awaitLag(t, "trimmed", metrics, admin.Lag{Records: 200})
 	awaitLag(t, "trimmed", views, admin.Lag{Records: 200, DeletedUnread: 300})
 }
 
