@@ -75,6 +75,22 @@ func TestACLThatWouldMatchNobodyIsRefused(t *testing.T) {
 	s.expect(deny+"--principal CN=*.shop,O=Shop --group g", exitOK, "created 0 ACLs; 1 existed already")
 }
 
+func TestQuotaThatWouldMatchNobodyIsRefused(t *testing.T) {
+	s := newApplyShell(t)
+	const set = "quota set request_percentage=5 "
+	s.expect(set+"--user reader,shop", exitFailed, "the name of one user")
+	s.expect(set+"--user read*", exitFailed, "only a literal *")
+	s.expect(set+"--user reader --client-id a,b", exitFailed, "the name of one client ID")
+	s.expect(set+"--user CN=*.shop,O=Shop", exitOK, "for user=CN=*.shop,O=Shop")
+
+	// Such a name is possible, so a file can confirm it, and its quotas can then be changed and exported.
+	const file = "quotas: [{user: 'reader,shop', limits: {request_percentage: 9}}]\n"
+	s.apply(file, "", exitFailed, "the name of one user")
+	s.apply(file, "--yes", exitOK, "user=reader,shop")
+	s.expect(set+"--user reader,shop", exitOK, "for user=reader,shop")
+	s.expect("export --only quotas", exitOK, "reader,shop")
+}
+
 func TestSinksGroupCannotBeMoved(t *testing.T) {
 	s, topic := brokerShell(t)
 	s.mustRun("", "topic", "create", topic)

@@ -106,6 +106,7 @@ func TestConsoleRefusesWhatCommandsRefuse(t *testing.T) {
 		{addACL + "bob --topic t*", "acl/create", acl("bob", "*", "t*"), "only a literal *"},
 		{"quota set --user User:bob request_percentage=5", "quota/set", `{"entity":{"user":"User:bob"},"key":"request_percentage","value":"5"}`, "is a principal"},
 		{"quota set --client-id * request_percentage=5", "quota/set", `{"entity":{"client-id":"*"},"key":"request_percentage","value":"5"}`, "not a wildcard"},
+		{"quota set --user a,b request_percentage=5", "quota/set", `{"entity":{"user":"a,b"},"key":"request_percentage","value":"5"}`, "the name of one user"},
 		{"quota delete --user bob", "quota/delete", `{"entity":{"user":"bob"}}`, "has no quotas"},
 	} {
 		command := f.run("", strings.Fields(c.command)...)

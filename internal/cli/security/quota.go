@@ -96,7 +96,7 @@ For an IP address:
 			return err
 		}
 		defer cl.Close()
-		if err := cl.Admin.AlterQuotas(ctx, entity, values, nil /* deleted keys */); err != nil {
+		if err := cl.Admin.SetQuotas(ctx, entity, values); err != nil {
 			return err
 		}
 		return c.Print(admin.Quotas{Entity: entity, Values: values}, func(w io.Writer) {

@@ -32,11 +32,10 @@ func CheckACL(a access.ACL) error {
 // name is possible, so an ACL that exists already is not checked.
 func CheckNewACL(a access.ACL) error {
 	_, name, _ := strings.Cut(a.Principal, ":")
-	isDistinguished := strings.Contains(name, "=") // such as CN=*.example.com,O=Shop
 	switch {
-	case !isDistinguished && strings.ContainsAny(name, ",;"):
+	case isListOfUsers(name):
 		return &Error{Message: fmt.Sprintf("%q would be the name of one principal; create an ACL for each", name)}
-	case name != access.Wildcard && strings.HasSuffix(name, "*"):
+	case isPattern(name):
 		const rule = `would match only a literal *; name each principal, or write "*" for all`
 		return &Error{Message: fmt.Sprintf("%q %s", name, rule)}
 	case strings.Contains(a.Name, ","):
@@ -45,6 +44,13 @@ func CheckNewACL(a access.ACL) error {
 	}
 	return nil
 }
+
+func isListOfUsers(name string) bool {
+	isDistinguished := strings.Contains(name, "=") // such as CN=*.example.com,O=Shop
+	return !isDistinguished && strings.ContainsAny(name, ",;")
+}
+
+func isPattern(name string) bool { return name != access.Wildcard && strings.HasSuffix(name, "*") }
 
 // CheckPrincipal rejects a principal that no client can have.
 func CheckPrincipal(principal string) error {

@@ -107,6 +107,38 @@ func (e QuotaEntity) Check() error {
 	return nil
 }
 
+// CheckNew is CheckNewACL for an entity that has no quotas yet.
+func (e QuotaEntity) CheckNew() error {
+	for _, c := range []struct {
+		name   *string
+		noun   string
+		isList func(string) bool
+	}{
+		{name: e["user"], noun: "user", isList: isListOfUsers},
+		{name: e["client-id"], noun: "client ID", isList: func(id string) bool { return strings.Contains(id, ",") }},
+	} {
+		switch {
+		case c.name == nil:
+		case c.isList(*c.name):
+			return &Error{Message: fmt.Sprintf("%q would be the name of one %s; set a quota for each", *c.name, c.noun)}
+		case isPattern(*c.name):
+			const format = "%q would match only a literal *; name each %s, or set the default quota"
+			return &Error{Message: fmt.Sprintf(format, *c.name, c.noun)}
+		}
+	}
+	return nil
+}
+
+// SetQuotas is AlterQuotas for a name that somebody has typed. A new entity must also pass QuotaEntity.CheckNew.
+func (cl *Client) SetQuotas(ctx context.Context, entity QuotaEntity, values map[string]float64) error {
+	if refusal := entity.CheckNew(); refusal != nil {
+		if existing, _ := cl.ListQuotas(ctx, entity, true /* exact */); len(existing) == 0 { // also after an error
+			return refusal
+		}
+	}
+	return cl.AlterQuotas(ctx, entity, values, nil /* remove */)
+}
+
 // AlterQuotas sets and removes quotas of one entity, atomically. It sets none for an entity that
 // QuotaEntity.Check rejects.
 func (cl *Client) AlterQuotas(ctx context.Context, entity QuotaEntity, set map[string]float64, remove []string) error {

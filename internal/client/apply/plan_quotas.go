@@ -80,6 +80,9 @@ func (p *planner) planQuota(q quota, current map[string]float64) {
 		return
 	case len(current) == 0:
 		c.Action = Create
+		if err := q.entity.CheckNew(); err != nil && !p.acceptRisk(c, Risk{Text: err.Error()}) {
+			return
+		}
 	case len(q.limits) == 0:
 		c.Action = Delete
 	}

@@ -133,7 +133,7 @@ func setQuota(ctx context.Context, s *session, req newQuota) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return nil, s.admin.AlterQuotas(ctx, req.Entity, map[string]float64{req.Key: value}, nil /* remove */)
+	return nil, s.admin.SetQuotas(ctx, req.Entity, map[string]float64{req.Key: value})
 }
 
 type quotaKeys struct {
