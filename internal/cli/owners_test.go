@@ -203,6 +203,34 @@ func TestOnlyADeletionWarnsOfAQueue(t *testing.T) {
 	}
 }
 
+func TestDeletionNamesTheReadersAndWritersOfATopic(t *testing.T) {
+	f := newFrontEnds(t)
+	s := newAppleShop(f.shell)
+	s.mustRun("", "topic", "create", "copies")
+	for _, queue := range []string{"first", "second"} {
+		s.mustRun("", "queue", "create", queue, "--topic", "lines", "--use-existing")
+	}
+	pipe := s.start("pipe", "copy", "--topics", "lines", "--to", "copies")
+	poll.Until(t, "the pipe has reported its input", func() bool {
+		return strings.Contains(s.run("", "pipe", "status", "copy").stdout, "exactly-once")
+	})
+	pipe.stop()
+	asked := f.post("topic/delete", `{"name":"lines"}`)
+	for _, risk := range []string{
+		"pipe copy reads lines", "streams application shop reads lines", "queue first loses", "queue second loses",
+	} {
+		s.expect("topic delete lines --dry-run", exitOK, "warning: "+risk)
+		if !asked.IsRisk || !strings.Contains(asked.Message, risk) {
+			t.Errorf("the console responds with %+v, want %q", asked, risk)
+		}
+	}
+	s.expect("topic delete copies --dry-run", exitOK, "warning: pipe copy writes to copies")
+	s.apply("topics: []\n", "--prune topics --scope copies --dry-run", exitFailed, "pipe copy writes to it")
+	if r := s.run("", "topic", "delete", "shop-logs"); r.stderr != "" {
+		t.Errorf("deleting an unused topic printed %q", r.stderr)
+	}
+}
+
 func TestDryRunsGiveTheRefusalsOfDeletions(t *testing.T) {
 	s := newApplyShell(t, "super.users=User:root", "allow.everyone.if.no.acl.found=true",
 		"group.initial.rebalance.delay.ms=0")

@@ -148,7 +148,8 @@ func checkDeletion(
 			return err
 		}
 	}
-	return c.CheckConflicts(owners.DeletionConflicts(names), o.breaking)
+	conflicts := append(owners.DeletionConflicts(names), ownership.FindUseConflicts(ctx, cl.Admin, names)...)
+	return c.CheckConflicts(conflicts, o.breaking)
 }
 
 func previewTopics(ctx context.Context, cl *command.Client, w io.Writer, topics kadm.TopicDetails) {

@@ -29,6 +29,11 @@ const (
 	Deliveries ConnectorSystem = connectorname.Delivery // from queues to HTTP endpoints, in `moldau run`
 )
 
+// ConnectorSystems returns all systems.
+func ConnectorSystems() []ConnectorSystem {
+	return []ConnectorSystem{Postgres, Iceberg, Hooks, Pipes, Deliveries}
+}
+
 // StatusTopic returns the compacted topic with one partition to which the active process of each
 // connector writes its ConnectorStatus. A pipe also keeps its definition there.
 func (s ConnectorSystem) StatusTopic() string { return connectorname.StatusTopic(string(s)) }

@@ -86,6 +86,12 @@ func (p *planner) planTopicDeletions(ctx context.Context) error {
 		return fmt.Errorf("find the topics of queues and mirrors, which must not be pruned: %w", err)
 	}
 	protected := p.cluster.Admin.ProtectedTopics(ctx, undeclared)
+	uses := map[string][]string{} // by topic
+	for _, use := range ownership.FindUses(ctx, p.cluster.Admin, undeclared) {
+		for _, topic := range use.Topics {
+			uses[topic] = append(uses[topic], use.Phrase+" it")
+		}
+	}
 	for _, name := range undeclared {
 		switch owner := owners.Topics[name]; {
 		case owner.IsInternal, owner.Resembles == ownership.Cluster, owner.Resembles == ownership.Tool:
@@ -96,7 +102,7 @@ func (p *planner) planTopicDeletions(ctx context.Context) error {
 		case owner.Kind != ownership.User:
 			p.notef("topic %s is kept, because it belongs to %v", name, owner)
 		default:
-			p.planTopicDeletion(ctx, name)
+			p.planTopicDeletion(ctx, name, uses[name])
 		}
 	}
 	return nil
@@ -138,8 +144,8 @@ func (p *planner) planQueueDeletion(name string) {
 	})
 }
 
-func (p *planner) planTopicDeletion(ctx context.Context, name string) {
-	c := &Change{Action: Delete, Kind: "topic", Name: name, isPruned: true}
+func (p *planner) planTopicDeletion(ctx context.Context, name string, uses []string) {
+	c := &Change{Action: Delete, Kind: "topic", Name: name, Details: uses, isPruned: true}
 	isUnused := !p.hasRecords(ctx, name) // nothing was ever written to it
 	if !isUnused {
 		c.Risks = []Risk{{Text: "the records of the topic are lost", DataLoss: []string{name}}}

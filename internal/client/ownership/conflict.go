@@ -86,7 +86,7 @@ func FindDeletionConflicts(ctx context.Context, cl *admin.Client, topics []strin
 
 // DeletionConflicts is FindDeletionConflicts for some of the topics of o.
 func (o Owners) DeletionConflicts(topics []string) (conflicts []Conflict) {
-	for _, s := range GroupByOwner(topics, o.Topics) {
+	for _, s := range append(GroupByOwner(topics, o.Topics), o.furtherQueues(topics)...) {
 		c := Conflict{Owner: s.Owner}
 		switch {
 		case s.Owner.IsDoubtful:
@@ -110,6 +110,18 @@ func (o Owners) DeletionConflicts(topics []string) (conflicts []Conflict) {
 		conflicts = append(conflicts, c)
 	}
 	return conflicts
+}
+
+// furtherQueues returns the queues that use one of the topics, which has another owner.
+func (o Owners) furtherQueues(topics []string) (shares []Share) {
+	for _, topic := range topics {
+		for _, name := range o.queues[topic] {
+			if owner := o.Topics[topic]; owner.Kind != Queue || owner.Name != name {
+				shares = append(shares, Share{Owner: Owner{Kind: Queue, Name: name}, Names: []string{topic}})
+			}
+		}
+	}
+	return shares
 }
 
 func resetRemedy(application Owner) string {

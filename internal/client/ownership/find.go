@@ -37,6 +37,8 @@ type Owners struct {
 	Topics, Groups map[string]Owner
 	// Unread says, by kind, why some owners are unknown.
 	Unread map[Kind]error
+
+	queues map[string][]string // by topic; only one of them can be its owner
 }
 
 // Find returns the owners of topics and groups. It reads all of them in a few requests.
@@ -72,6 +74,7 @@ func Find(ctx context.Context, cl *admin.Client, q Query) Owners {
 		Topics: make(map[string]Owner, len(q.Topics)),
 		Groups: make(map[string]Owner, len(q.Groups)),
 		Unread: map[Kind]error{Application: applicationsErr, Mirror: mirrorsErr, Queue: queuesErr},
+		queues: f.queues,
 	}
 	maps.DeleteFunc(o.Unread, func(_ Kind, err error) bool { return err == nil })
 	for _, topic := range q.Topics {
@@ -104,9 +107,10 @@ func (o Owners) CountInternal() (n int) {
 
 // facts is what the cluster has said.
 type facts struct {
-	applications    streamsadmin.Survey
-	mirrors, queues map[string]string // by topic
-	haveTopics      map[string]bool   // the groups that may use an internal topic
+	applications streamsadmin.Survey
+	mirrors      map[string]string   // by topic
+	queues       map[string][]string // by topic
+	haveTopics   map[string]bool     // the groups that may use an internal topic
 }
 
 func (f facts) ownerOfTopic(topic string) Owner {
@@ -120,8 +124,8 @@ func (f facts) ownerOfTopic(topic string) Owner {
 	if mirror, isCopy := f.mirrors[topic]; isCopy {
 		return Owner{Kind: Mirror, Name: mirror, IsInternal: owner.IsInternal, Resembles: owner.Resembles}
 	}
-	if name, isUsed := f.queues[topic]; isUsed && owner.Kind == User {
-		owner.Kind, owner.Name = Queue, name
+	if queues := f.queues[topic]; len(queues) > 0 && owner.Kind == User {
+		owner.Kind, owner.Name = Queue, queues[len(queues)-1]
 	}
 	return owner
 }

@@ -62,14 +62,14 @@ func ParseConfigs(group string, own map[string]string) Configs {
 	return q
 }
 
-// ByTopic returns, by topic, a queue that declares it or sends its dead letters there.
-func ByTopic(ctx context.Context, cl *admin.Client) (map[string]string, error) {
+// ByTopic returns, by topic, the queues that declare it or send their dead letters there.
+func ByTopic(ctx context.Context, cl *admin.Client) (map[string][]string, error) {
 	groups, err := cl.GroupConfigs(ctx)
-	queues := map[string]string{}
+	queues := map[string][]string{}
 	for _, name := range slices.Sorted(maps.Keys(groups)) {
 		q := ParseConfigs(name, groups[name])
 		for _, topic := range append(q.Topics, q.Spec.DeadLetterTopic) {
-			queues[topic] = name
+			queues[topic] = append(queues[topic], name)
 		}
 	}
 	return queues, err

@@ -154,6 +154,17 @@ func (s Survey) Reads(application, topic string) bool {
 	return len(current.offsets[topic]) > 0
 }
 
+// Inputs returns the topics for which Reads is true, sorted.
+func (s Survey) Inputs(application string) []string {
+	a := s.groups[application]
+	if a == nil {
+		return nil
+	}
+	current, _ := a.currentVersion()
+	topics := slices.Sorted(maps.Keys(current.offsets))
+	return slices.DeleteFunc(topics, func(topic string) bool { return len(current.offsets[topic]) == 0 })
+}
+
 // hasCommittedTask reports whether an offset has the metadata that a task of either library commits.
 func (a *Application) hasCommittedTask() (found bool) {
 	a.offsets.Each(func(o kadm.OffsetResponse) { found = found || offsetmeta.IsValid(o.Metadata) })

@@ -11,16 +11,12 @@ import (
 	"github.com/moldau/moldau/internal/client/admin"
 )
 
-func connectorSystems() []admin.ConnectorSystem {
-	return []admin.ConnectorSystem{admin.Postgres, admin.Iceberg, admin.Hooks, admin.Pipes, admin.Deliveries}
-}
-
 // listConnectors returns the status of all connectors, including the workers of `moldau run`. If the
 // reports of only some systems can be read, it returns those.
 func listConnectors(s *session, r *http.Request) (any, error) {
 	rows := []admin.ConnectorDescription{}
 	var failure error
-	for _, system := range connectorSystems() {
+	for _, system := range admin.ConnectorSystems() {
 		connectors, err := describeConnectors(r, s.admin, system)
 		failure = cmp.Or(failure, err)
 		rows = append(rows, connectors...)

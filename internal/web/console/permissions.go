@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/internal/client/queue"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/proto/ident"
@@ -95,7 +96,7 @@ func (c *Console) listActions(name string) map[string]action {
 }
 
 func readStatusTopics() (permissions []wire.Permission) {
-	for _, system := range connectorSystems() {
+	for _, system := range admin.ConnectorSystems() {
 		permissions = append(permissions, permissionOn(access.Topic, system.StatusTopic(), access.Read))
 	}
 	return permissions

@@ -191,12 +191,14 @@ func createTopic(ctx context.Context, s *session, req newTopic) (any, error) {
 
 // deleteTopic returns a sentence that says whether the topic can be restored.
 func deleteTopic(ctx context.Context, s *session, req deletion) (any, error) {
-	conflicts := ownership.FindDeletionConflicts(ctx, s.admin, []string{req.Name})
+	topics := []string{req.Name}
+	conflicts := ownership.FindDeletionConflicts(ctx, s.admin, topics)
+	conflicts = append(conflicts, ownership.FindUseConflicts(ctx, s.admin, topics)...)
 	if err := req.require(ownership.Risks(conflicts)); err != nil {
 		return nil, err
 	}
 	details, _ := s.admin.TopicDetails(ctx, req.Name) // the deletion meets the same error
-	if _, err := s.admin.DeleteTopics(ctx, []string{req.Name}, admin.DeleteTopicOptions{}); err != nil {
+	if _, err := s.admin.DeleteTopics(ctx, topics, admin.DeleteTopicOptions{}); err != nil {
 		return nil, err
 	}
 	message := "Deleted topic " + req.Name
