@@ -188,7 +188,8 @@ func (cl *Client) RevokeToken(ctx context.Context, t Token) error {
 	}
 	limited, cancel := cl.limitOperation(ctx)
 	defer cancel()
-	if _, err := cl.Kadm.ExpireDelegationToken(limited, mac, -time.Millisecond); err != nil { // a negative period deletes
+	// A negative period deletes the token.
+	if _, err := cl.Kadm.ExpireDelegationToken(limited, mac, -time.Millisecond); err != nil {
 		return tokenError(err)
 	}
 	cl.AwaitPropagation(ctx)

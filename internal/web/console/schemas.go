@@ -239,7 +239,8 @@ func registerSchema(ctx context.Context, s *session, req newSchema) (any, error)
 		return nil, s.noSubjectsError()
 	}
 	schema := schemas.Schema{Text: req.Text, Type: req.Type, References: req.References}
-	version, isNew, err := schemas.NewClient(s.subjects).RegisterAndCompare(ctx, req.Name, schema, false /* normalize */)
+	client := schemas.NewClient(s.subjects)
+	version, isNew, err := client.RegisterAndCompare(ctx, req.Name, schema, false /* normalize */)
 	return map[string]any{"id": version.ID, "version": version.Number, "isNew": isNew}, registryError(err)
 }
 
