@@ -241,7 +241,7 @@ func TestResetOnePartition(t *testing.T) {
 	offsets.AddOffset("orders", 1, 0, -1)
 	must(t, cl.admin.CommitAllOffsets(t.Context(), "billing", offsets))
 	b := openTab(t, "http://"+node.HTTP)
-	b.visit("/group?name=billing", "9,223,372,036,854,775,807 10 Beyond the end", "Lag at least 0")
+	b.visit("/group?name=billing", "9,223,372,036,854,775,807 10 Beyond the end", "Lag unknown")
 	b.inspect("beyond")
 	b.click("Reset offsets")
 	b.fill("partition", "0", "from", "offset", "offset", "4")

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/moldau/moldau/internal/client/admin"
 	"github.com/moldau/moldau/test/support/peers"
 	"github.com/moldau/moldau/test/support/subject"
 )
@@ -19,8 +20,9 @@ const (
 	windowHeight = 860
 )
 
-// inspect fails the test if axe-core finds a violation in either theme, or if the page is wider than a
-// phone. It saves pictures if MOLDAU_TEST_SCREENSHOTS is set. The sample of the flows skips it.
+// inspect fails the test if axe-core finds a violation in either theme, if the page is wider than a
+// phone, or if a phone lacks a main column. It saves pictures if MOLDAU_TEST_SCREENSHOTS is set. The
+// sample of the flows skips it.
 func (tb *tab) inspect(name string) {
 	tb.t.Helper()
 	if !runsAllFlows() {
@@ -39,9 +41,44 @@ func (tb *tab) inspect(name string) {
 	if width := tb.page.MustEval(`() => document.documentElement.scrollWidth`).Int(); width > phoneWidth {
 		tb.t.Errorf("%s: the page is %d pixels wide on a phone", name, width)
 	}
+	if hidden := tb.page.MustEval(findHiddenColumns).Join(", "); hidden != "" {
+		tb.t.Errorf("%s: a phone does not show the columns %s", name, hidden)
+	}
 	tb.screenshot(name + "-phone")
 	tb.page.MustSetViewport(desktopWidth, windowHeight, 1, false /* mobile */)
 	tb.setTheme(chosen)
+}
+
+// findHiddenColumns is a JavaScript function that returns the main columns which are beyond the edge of the window.
+const findHiddenColumns = `() => [...document.querySelectorAll('th.main')].filter((e) => e.checkVisibility())
+	.filter((e) => { const {left, right} = e.getBoundingClientRect(); return left < 0 || right > innerWidth + 1; })
+	.map((e) => e.textContent)`
+
+func TestPhoneShowsTheMainColumns(t *testing.T) {
+	skipInSample(t)
+	node := subject.StartNode(t)
+	long := strings.Repeat("x", 120)
+	runCommand(t, node, "queue create "+long)
+	report(t, node, admin.Pipes, admin.ConnectorStatus{
+		Kind:   admin.ConnectorPipe,
+		Name:   "copy",
+		State:  admin.ConnectorRunning,
+		Tables: []admin.ConnectorTable{{Table: long, Topic: long}},
+	})
+	b := openTab(t, "http://"+node.HTTP)
+	b.page.MustSetViewport(phoneWidth, windowHeight, 1, true /* mobile */)
+	for path, column := range map[string]string{"connectors": "Lag", "queues": "Dead", "broker?id=1&tab=configs": "Value"} {
+		b.visit("/" + path)
+		b.await(`(name) => document.querySelector('td.main') && document.querySelector('th.main').textContent.includes(name)`, column)
+		if hidden := b.page.MustEval(findHiddenColumns).Join(", "); hidden != "" {
+			t.Errorf("%s: a phone does not show the columns %s", path, hidden)
+		}
+	}
+	b.visit("/queues", "xxx")
+	b.await(`() => {
+		document.querySelector('th.main').style.position = 'static';
+		return (` + findHiddenColumns + `)().length > 0; // so the check can fail
+	}`)
 }
 
 func TestInspectionFindsViolations(t *testing.T) {
