@@ -75,10 +75,9 @@ func findApplicationUses(ctx context.Context, cl *admin.Client, topics []string)
 		if survey.IsApplication(g.Name) != streamsadmin.Proven {
 			continue
 		}
-		inputs := slices.DeleteFunc(survey.Inputs(g.Name), func(topic string) bool {
-			_, isAffected := slices.BinarySearch(topics, topic)
+		inputs := slices.DeleteFunc(slices.Clone(topics), func(topic string) bool {
 			owner, _ := survey.FindUser(topic)
-			return !isAffected || owner == g.Name
+			return !survey.HasInput(g.Name, topic) || owner == g.Name
 		})
 		owner := Owner{Kind: Application, Name: g.Name}
 		uses = append(uses, Use{Owner: owner, Phrase: owner.String() + " reads", Topics: inputs})

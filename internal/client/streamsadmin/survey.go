@@ -154,15 +154,15 @@ func (s Survey) Reads(application, topic string) bool {
 	return len(current.offsets[topic]) > 0
 }
 
-// Inputs returns the topics for which Reads is true, sorted.
-func (s Survey) Inputs(application string) []string {
+// HasInput reports whether the current version of an application reads a topic. While it runs, only its
+// topology shows that.
+func (s Survey) HasInput(application, topic string) bool {
 	a := s.groups[application]
 	if a == nil {
-		return nil
+		return false
 	}
 	current, _ := a.currentVersion()
-	topics := slices.Sorted(maps.Keys(current.offsets))
-	return slices.DeleteFunc(topics, func(topic string) bool { return len(current.offsets[topic]) == 0 })
+	return current.reads(topic)
 }
 
 // hasCommittedTask reports whether an offset has the metadata that a task of either library commits.
