@@ -213,7 +213,7 @@ bench: ## benchmark Moldau against Apache Kafka and the hardware limit
 	$(GO) run ./bench interfaces $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench compare -cubic -workloads fetch $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench compare -tls $(filter -quick,$(BENCHFLAGS))
-	$(GO) run ./bench compare -sync both -only moldau,kafka -workloads produce $(filter -quick,$(BENCHFLAGS))
+	$(GO) run ./bench compare -sync moldau -only moldau,kafka -workloads produce $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench compare $(BENCHFLAGS)
 
 bench-streams: ## benchmark the streams library against Kafka Streams and Flink (BENCHFLAGS=-quick for a short run)

@@ -88,7 +88,7 @@ func parse(args []string, stdout, stderr io.Writer) (*options, int) {
 		Flags: subject.NewFlags("compare", help, "moldau,kafka,floor",
 			"short run: one repetition, 256 MiB, Kafka not warmed up"),
 	}
-	o.AddSyncFlag(subject.SyncNeither) // like the floor
+	o.AddSyncFlag(subject.SyncBoth)
 	o.StringVar(&o.workloads, "workloads", "", "comma-separated name prefixes of the workloads to run")
 	o.StringVar(&o.chartPath, "chart", "", "also write an SVG chart of CPU and memory usage to this file")
 	o.StringVar(&o.baseline, "baseline", "", "path of another Moldau binary, to compare with")

@@ -30,7 +30,6 @@ type (
 	produceLoad struct {
 		partitions, clients int
 		codec               string
-		synced              bool
 		topicCodec          string // the topic's compression.type, if the broker compresses
 		isLarge             bool   // each batch is one record of 900 kB instead
 	}
@@ -116,13 +115,6 @@ var workloads = []workload{
 		title:   "the same with records of 900 kB",
 		metrics: []metric{cpuPerGB, megabytes},
 		spec:    fetchLoad{isLarge: true},
-	},
-	{
-		name:    "synced-produce",
-		label:   "Write and sync",
-		title:   "1 KiB records in 64 KiB batches, acks=all, one partition, every ack waits for the disk",
-		metrics: []metric{megabytes, p50, p99, cpuPerGB},
-		spec:    produceLoad{partitions: 1, clients: 1, codec: "none", synced: true},
 	},
 }
 
@@ -219,9 +211,6 @@ func (w workload) measure(
 			config["compression.type"] = l.topicCodec
 		}
 	}
-	if w.synced() {
-		config["flush.messages"] = "1"
-	}
 	if err := s.Endpoint.CreateTopic(ctx, topic, partitions, config); err != nil {
 		return nil, err
 	}
@@ -278,17 +267,10 @@ func awaitDeletion(ctx context.Context, s *subject.Subject, topic string) error 
 	}
 }
 
-// appliesTo reports whether s supports the workload. The minimal server "floor" neither syncs nor
-// compresses.
+// appliesTo reports whether s supports the workload. The minimal server "floor" does not compress.
 func (w workload) appliesTo(s *subject.Subject) bool {
 	l, _ := w.spec.(produceLoad)
-	return s.Name != "floor" || (!l.synced && l.topicCodec == "")
-}
-
-// synced reports whether every acknowledgement waits for the disk.
-func (w workload) synced() bool {
-	l, ok := w.spec.(produceLoad)
-	return ok && l.synced
+	return s.Name != "floor" || l.topicCodec == ""
 }
 
 // prepare sets up the workload and returns a function that runs it for d, or for the configured

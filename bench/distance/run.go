@@ -42,8 +42,7 @@ type workload struct {
 }
 
 var workloads = []workload{
-	{name: "plain", title: "writes and offset commits, one after another", run: measurePlain},
-	{name: "synced", title: "the same with flush.messages=1, and a plain topic beside it", run: measureSynced},
+	{name: "writes", title: "writes and offset commits in turn, and writes beside a busy topic", run: measureWrites},
 	{name: "follower", title: "a new replica copies one partition", run: measureFollower},
 	{name: "mirror", title: "a standby copies twelve partitions", run: measureMirror, needsMoldau: true},
 	{name: "job", title: "a distant stream job copies one partition", run: measureJobOfOne, needsJob: true},
@@ -76,7 +75,7 @@ func Run(args []string, stdout, stderr io.Writer) int {
 	}
 	const quickHelp = "short run: one repetition, with one second for each measurement"
 	b := &benchmark{Flags: subject.NewFlags("distance", help, "moldau,kafka", quickHelp), progress: stderr}
-	b.AddSyncFlag(subject.SyncNeither)
+	b.AddSyncFlag(subject.SyncBoth)
 	b.StringVar(&b.workloads, "workloads", strings.Join(names, ","), "comma-separated workloads to run")
 	b.StringVar(&b.roundTrips, "round-trips", "2ms,80ms", "comma-separated round trips between the brokers")
 	b.Float64Var(&b.link.Mbit, "mbit", 0, "rate of each link in Mbit/s; 0 for no limit")

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	plainTopic, syncedTopic = "plain", "synced"
-	valueBytes              = 300
+	mainTopic, quietTopic = "main", "quiet"
+	valueBytes            = 300
 	// adaptation is how long a busy follower needs to notice that its leader has moved farther away.
 	adaptation = 5 * time.Second
 )
@@ -23,57 +23,39 @@ const (
 // request makes one request and waits for its response.
 type request func(context.Context) error
 
-func measurePlain(ctx context.Context, t *trial) error {
-	if err := t.createTopic(ctx, plainTopic, 1, []int32{1, 2, 3}, nil /* config */); err != nil {
-		return err
-	}
-	write, commit := writeTo(t.client, plainTopic), commitOffset(t.client)
-	if err := t.warmUp(ctx, write, commit); err != nil {
-		return err
-	}
-	t.separate()
-	if err := t.timeSerial(ctx, "write", write); err != nil {
-		return err
-	}
-	return t.timeSerial(ctx, "offset commit", commit)
-}
-
-// measureSynced has both topics on the same leader, so that they share the fetches of its followers. Moldau
-// syncs all offset commits once a cluster has a synced topic.
-func measureSynced(ctx context.Context, t *trial) error {
-	replicas := []int32{1, 2, 3}
-	if err := t.createTopic(ctx, plainTopic, 1, replicas, nil /* config */); err != nil {
-		return err
-	}
-	if err := t.createTopic(ctx, syncedTopic, 1, replicas, map[string]string{"flush.messages": "1"}); err != nil {
-		return err
+// measureWrites has both topics on the same leader, so that they share the fetches of its followers.
+func measureWrites(ctx context.Context, t *trial) error {
+	for _, topic := range []string{mainTopic, quietTopic} {
+		if err := t.createTopic(ctx, topic, 1, []int32{1, 2, 3}, nil /* config */); err != nil {
+			return err
+		}
 	}
 	other, err := t.cluster.NewClient() // a connection would return the responses of both topics in order
 	if err != nil {
 		return err
 	}
 	defer other.Close()
-	synced, plain := writeTo(t.client, syncedTopic), writeTo(other, plainTopic)
+	write, quiet := writeTo(t.client, mainTopic), writeTo(other, quietTopic)
 	commit := commitOffset(t.client)
-	if err := t.warmUp(ctx, synced, plain, commit); err != nil {
+	if err := t.warmUp(ctx, write, quiet, commit); err != nil {
 		return err
 	}
 	t.separate()
-	both := func(ctx context.Context) error { return errors.Join(synced(ctx), commit(ctx)) }
+	both := func(ctx context.Context) error { return errors.Join(write(ctx), commit(ctx)) }
 	if _, err := repeatFor(ctx, adaptation, 0 /* pauseMax */, both); err != nil {
 		return err
 	}
-	if err := t.timeSerial(ctx, "synced write", synced); err != nil {
+	if err := t.timeSerial(ctx, "write", write); err != nil {
 		return err
 	}
-	if err := t.timeSerial(ctx, "offset commit beside a synced topic", commit); err != nil {
+	if err := t.timeSerial(ctx, "offset commit", commit); err != nil {
 		return err
 	}
 	var busy sync.WaitGroup
 	var busyErr error
-	busy.Go(func() { _, busyErr = repeatFor(ctx, t.duration, 0 /* pauseMax */, synced) })
+	busy.Go(func() { _, busyErr = repeatFor(ctx, t.duration, 0 /* pauseMax */, write) })
 	// Without pauses, the two writers would fall into step, and chance would decide whether in the same fetch.
-	err = t.timeWithPauses(ctx, "write beside a busy synced topic", plain, 2*t.roundTrip)
+	err = t.timeWithPauses(ctx, "write beside a busy topic", quiet, 2*t.roundTrip)
 	busy.Wait()
 	return errors.Join(err, busyErr)
 }
@@ -88,7 +70,7 @@ func writeTo(client *kgo.Client, topic string) request {
 func commitOffset(client *kgo.Client) request {
 	admin := kadm.NewClient(client)
 	var offsets kadm.Offsets
-	offsets.AddOffset(plainTopic, 0 /* partition */, 1 /* offset */, -1 /* leader epoch */)
+	offsets.AddOffset(mainTopic, 0 /* partition */, 1 /* offset */, -1 /* leader epoch */)
 	return func(ctx context.Context) error { return admin.CommitAllOffsets(ctx, "bench", offsets) }
 }
 

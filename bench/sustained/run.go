@@ -29,7 +29,7 @@ Usage:
 Examples:
   go run ./bench sustained -quick
   go run ./bench sustained -rate 100 -dir /mnt/xfs
-  go run ./bench sustained -synced
+  go run ./bench sustained -sync neither -synced
   go run ./bench sustained -nodes 3 -only moldau -baseline /usr/local/bin/moldau
 `
 
@@ -57,7 +57,7 @@ func Run(args []string, stdout, stderr io.Writer) int {
 	b := &benchmark{progress: stderr}
 	b.Flags = subject.NewFlags("sustained", usage, "moldau,kafka", "short run: ten seconds, Kafka not warmed up")
 	b.SetDefault("reps", "1")
-	b.AddSyncFlag(subject.SyncNeither)
+	b.AddSyncFlag(subject.SyncMoldau)
 	b.IntVar(&b.nodes, "nodes", 1, "1, or 3 for three replicas")
 	b.Float64Var(&b.megabytes, "rate", 40, "MB per second, before replication")
 	b.DurationVar(&b.duration, "duration", 2*time.Minute, "length of a run; should exceed vm.dirty_expire_centisecs")
