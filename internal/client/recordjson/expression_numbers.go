@@ -2,8 +2,13 @@ package recordjson
 
 import (
 	"errors"
+	"strconv"
+	"strings"
+	"time"
 
 	"github.com/itchyny/gojq"
+
+	"github.com/moldau/moldau/internal/kit/timetext"
 )
 
 // readNumericArguments makes a function of numbers read a string as one, with the function convert. It makes IN
@@ -56,5 +61,12 @@ func checkTimestampUnit(q *gojq.Query) error {
 func isNotMillis(q *gojq.Query) bool {
 	hasSeconds := func(q *gojq.Query) bool { return callsAny(q, "fromdate", "now") }
 	isScaled := func(q *gojq.Query) bool { return q.Op == gojq.OpMul && containsQuery(q, hasSeconds) }
-	return isWordLiteral(q) || (containsQuery(q, hasSeconds) && !containsQuery(q, isScaled))
+	return isWordLiteral(q) || isUnixSeconds(q) || (containsQuery(q, hasSeconds) && !containsQuery(q, isScaled))
+}
+
+// isUnixSeconds reports whether q is a literal such as `date +%s` prints. In milliseconds it would be a time in 1970.
+func isUnixSeconds(q *gojq.Query) bool {
+	text := strings.Trim(q.String(), `"`)
+	n, err := strconv.ParseFloat(text, 64)
+	return err == nil && timetext.CheckUnixNumber(text, n, time.Second) == nil
 }

@@ -16,7 +16,7 @@ var writableMembers = []string{"topic", "timestamp", "headers", "key", "value"}
 
 // NewMapping compiles three expressions, each of which may be empty. filter is as for [NewFilter]. route
 // yields the topic of a record that passes, and edit then returns it with changes, several times or not at
-// all. These two may use all of jq, so a broker must not run them, and their errors are errors.
+// all. These two may build values of any size, so a broker must not run them, and their errors are errors.
 func NewMapping(filter, route, edit string, secrets Secrets) (*Mapping, error) {
 	m := &Mapping{needs: new(need), writes: new(need)}
 	query, err := parseEdit(route, edit)
