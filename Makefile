@@ -193,7 +193,7 @@ DRIVERS    = bench|examples|streams/internal/(batchtest|conformance)
 CONCURRENT = $(shell $(GO) list ./... | grep -Ev '/moldau/($(SEQUENTIAL)|$(DRIVERS))($$|/)')
 RACED     ?= $(shell echo $(CONCURRENT) | tr ' ' '\n' | grep -E '/moldau/(internal/(node|store|kit|security)/|streams/internal/)')
 RACEFLAGS ?= -short
-# With more than one thread, the race detector of Go 1.26 can crash in a test that uses virtual time
+# With more than one thread, the race detector can crash in a test that uses virtual time
 # (golang.org/issue/78156). It compares happens-before relations, so it also finds races on one.
 race: ## run the short tests of the broker and the streams runtime with the race detector (needs a C compiler)
 	@CGO_ENABLED=1 $(TEST) -race -cpu 1 $(RACEFLAGS) -timeout 30m $(RACED)

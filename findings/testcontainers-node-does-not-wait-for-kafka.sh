@@ -3,7 +3,7 @@
 # broker. It passes its wait strategy to selectWaitStrategy, which has no such parameter, and so waits a
 # second time for the message "Waiting for script...". A strategy from withWaitStrategy is ignored too.
 #
-# Versions: @testcontainers/kafka 12.2.0. The script needs Node.js 22.22 or later and a Docker engine.
+# Versions: @testcontainers/kafka 12.2.0. The script needs Node.js 26 or later and a Docker engine.
 #
 # Expected: start() fails for an image that has a shell but no broker.
 #

@@ -9,7 +9,7 @@ import (
 	"github.com/moldau/moldau/examples/nexmark"
 )
 
-const duckDBPackage = "duckdb-cli==1.5.5"
+const duckDBPackage = "duckdb-cli==2.0.1"
 
 // The files that DuckDB reads.
 const (
