@@ -49,7 +49,7 @@ func (b *bench) loadAnswers(ctx context.Context) error {
 const compareSQL = `
 	create temp table want as %s;
 	create temp view records as from read_csv('` + outputFile + `', delim = '\t', quote = '', escape = '',
-		header = false, auto_detect = false, columns = {"offset": bigint, "key": text, "value": text});
+		header = false, auto_detect = false, columns = {"offset": 'bigint', "key": 'text', "value": 'text'});
 	set variable shape = (select json_group_object(column_name, column_type) from (describe want));
 	create temp view output as select unnest(from_json(value, getvariable('shape'))) from (%s) where value is not null;
 	create temp table got as %s;
