@@ -140,17 +140,18 @@ func newClient(t *testing.T, nodes []*subject.Node, opts ...kgo.Opt) *kgo.Client
 	return client
 }
 
-// generateLoad leaves the group "behind" with a lag of 7, and then keeps writing transactions and
-// reading them in a group until the test ends.
+// generateLoad leaves the group "behind" with a lag of 7, and without a commit in a second topic. It then keeps
+// writing transactions and reading them in a group until the test ends.
 func generateLoad(t *testing.T, nodes []*subject.Node) {
 	plain := newClient(t, nodes)
 	_, err := kadm.NewClient(plain).CreateTopics(t.Context(), 1, 3,
-		map[string]*string{"flush.messages": new("1")}, "still", "busy")
+		map[string]*string{"flush.messages": new("1")}, "still", "busy", "empty")
 	must(t, err)
 	for range 10 {
 		must(t, plain.ProduceSync(t.Context(), &kgo.Record{Topic: "still"}).FirstErr())
 	}
-	behind := newClient(t, nodes, kgo.ConsumerGroup("behind"), kgo.ConsumeTopics("still"), kgo.DisableAutoCommit())
+	behind := newClient(t, nodes, kgo.ConsumerGroup("behind"), kgo.ConsumeTopics("still", "empty"),
+		kgo.DisableAutoCommit())
 	for read := 0; read < 3; {
 		read += behind.PollRecords(t.Context(), 1).NumRecords()
 	}

@@ -3,6 +3,7 @@
 package tls
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -40,6 +41,9 @@ func TestSecureARunningCluster(t *testing.T) {
 			c.expectOnlyTLS()
 			c.expectACLsEnforced()
 
+			for _, keys := range c.files { // as the guide says about undoing step 1
+				keys["authorizer.class.name"] = cmp.Or(keys["authorizer.class.name"], "none")
+			}
 			c.undoRestart() // step 5
 			c.mustRun("moldau acl delete --topic orders --group billing --transactional-id shop --cluster --yes")
 			c.undoRestart()
