@@ -17,7 +17,8 @@ func quickJVM() []string { return []string{"-XX:+UseSerialGC", "-XX:TieredStopAt
 // JavaCommandLine returns the command line of a short-lived JVM with the given arguments. The heap
 // is limited to 256 MiB, unless args has another -Xmx.
 func JavaCommandLine(args ...string) []string {
-	return slices.Concat([]string{"java", "-Xmx256m"}, quickJVM(), args)
+	const allowCodecs = "--enable-native-access=ALL-UNNAMED" // or the JVM warns when it loads Kafka's native codecs
+	return slices.Concat([]string{"java", "-Xmx256m", allowCodecs}, quickJVM(), args)
 }
 
 // JavaCommand returns a command for [JavaCommandLine].
