@@ -4,7 +4,6 @@ import faulthandler
 import itertools
 import json
 import os
-import os
 import sys
 import threading
 import time
@@ -39,12 +38,18 @@ def location(message):
     return {"topic": message.topic(), "partition": message.partition(), "offset": -1 if offset is None else offset}
 
 
+class StalledError(Exception):
+    """The coordinator moved before it returned the offsets, and the consumer never asks again (librdkafka issue 5586)."""
+
+
 def poll(consumer, timeout):
     """Returns the next record, or None. Raises an error after which the consumer is unusable."""
     message = consumer.poll(timeout)
     if message is not None and message.error():
         if message.error().code() == KafkaError._FATAL:  # a delayed JoinGroup can fence a static member
             raise KafkaException(message.error())
+        if message.error().code() in (KafkaError.NOT_COORDINATOR, KafkaError.COORDINATOR_LOAD_IN_PROGRESS):
+            raise StalledError(message.error())
         print("poll:", message.error(), file=sys.stderr, flush=True)
         return None
     return message
@@ -68,9 +73,8 @@ def produce():
     print("flushed", flush=True)
 
 
-def read():
-    group, uncommitted = name + "-readers", {}
-    consumer = Consumer({**CONSUMER, "group.id": group})
+def read_until_error(consumer, group):
+    uncommitted = {}
 
     def on_assign(_, partitions):
         uncommitted.clear()
@@ -98,7 +102,17 @@ def read():
                    result="ok" if committed else "", **{"from": began})
         if committed:
             uncommitted.clear()
-    consumer.close()
+
+
+def read():
+    group = name + "-readers"
+    while not stop.is_set():
+        consumer = Consumer({**CONSUMER, "group.id": group})
+        try:
+            read_until_error(consumer, group)
+        except StalledError as e:
+            print("restarting the reader:", repr(e), file=sys.stderr, flush=True)
+        consumer.close()
 
 
 def send_offsets(producer, offsets, group):
@@ -144,7 +158,7 @@ def copy():
     while not stop.is_set():
         try:
             copy_until_error()
-        except (KafkaException, futures.TimeoutError) as e:
+        except (KafkaException, StalledError, futures.TimeoutError) as e:
             print("restarting the copier:", repr(e), file=sys.stderr, flush=True)
 
 
